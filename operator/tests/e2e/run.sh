@@ -10,6 +10,8 @@
 #                        breaks them as any step could, so that the whole proof has to fail
 #   PROFILE=dev          take the programs of `make build` as they are, in the place of building ours
 #                        at opt-level 3: minutes less, and slower; the proof says which it had
+#   BINARIES=folder      take `shoal`, `shoal-operator` and `shoal-loadtest` from there
+#   PROOF=file           take the test program `proof` from there. With both, nothing is compiled
 #   RELEASE=commit       the release to upgrade from; ci/release.sh builds it once. It is installed only
 #                        if the steps include `upgrade`
 #   PREVIOUS=folder      take that release's `shoal` and `shoal-operator` from there instead
@@ -54,6 +56,7 @@ dev) programs="programs as \`make build\` makes them" ;;
     exit 64
     ;;
 esac
+[ -z "${BINARIES:-}" ] || programs="prebuilt programs"
 
 # Images of both versions and of the origin.
 build() {
@@ -93,7 +96,11 @@ if [ "${E2E:-}" = down ]; then
     "$here/cluster.sh" down
     exit
 fi
-[ "${BUILD:-}" = no ] && [ -s "$E2E_OUT/driver" ] || driver >"$E2E_OUT/driver"
+if [ -n "${PROOF:-}" ]; then
+    realpath -e "$PROOF" >"$E2E_OUT/driver"
+elif [ "${BUILD:-}" != no ] || [ ! -s "$E2E_OUT/driver" ]; then
+    driver >"$E2E_OUT/driver"
+fi
 [ "${BUILD:-}" = no ] || [ -n "${KUBECONFIG:-}" ] || build
 [ "${E2E:-}" != build ] || exit 0
 proof=("$(<"$E2E_OUT/driver")" --ignored --nocapture)

@@ -16,6 +16,7 @@
 //! | `origin` | the origin's access log |
 //! | `steps`, `upgrade`, `faults`, `versions` | steps: scaling, upgrades, losses |
 //! | `by_hand`, `disks`, `machines`, `monitoring`, `per_machine`, `pools`, `runs` | further steps |
+//! | `autoscaling` | the pool follows its load and its working set |
 //! | `mirror`, `private` | registries behind Shoal |
 //! | `lost` | the loss of a machine |
 //! | `pins` | a pinned image outlasts its registry, its machine and a flood |
@@ -23,6 +24,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod autoscaling;
 mod by_hand;
 mod disks;
 mod faults;
@@ -87,6 +89,8 @@ const STEPS: &[ProofStep] = &[
     ProofStep { name: "a node on every machine", act: machines::node_local },
     ProofStep { name: "machines come and go", act: per_machine::follow_machines },
     ProofStep { name: "ephemeral storage", act: pools::request_storage },
+    ProofStep { name: "autoscaling: requests", act: autoscaling::follow_requests },
+    ProofStep { name: "autoscaling: working set", act: autoscaling::follow_working_set },
     ProofStep { name: "versions apart", act: versions::version_skew },
     ProofStep { name: MACHINE_LOSS_STEP, act: lost::kill_machine },
     ProofStep { name: "replace its members", act: lost::replace },

@@ -140,6 +140,17 @@ pub(crate) fn load(kube: &Kube, name: &str) -> Value {
     json!({ "apiVersion": "v1", "kind": "Pod", "metadata": meta(name), "spec": restricted(pod) })
 }
 
+/// A load pod that never closes its connections. Most of its responses have no body.
+pub(crate) fn persistent_load(kube: &Kube, name: &str, rate: u64) -> Value {
+    let mut args = vec!["run".to_owned(), format!("--edge=http://{CLUSTER}.{NAMESPACE}.svc")];
+    args.extend([format!("--host={HOST}"), format!("--rate={rate}")]);
+    let fixed = ["--duration=15m", "--http2", "--connections=24", "--conditionals=100", "--follow"];
+    args.extend(fixed.iter().chain(OBJECTS).map(|arg| (*arg).to_owned()));
+    let mut pod = load(kube, name);
+    pod["spec"]["containers"][0]["args"] = json!(args);
+    pod
+}
+
 /// A load pod on `machine` that uses the node-local service.
 pub(crate) fn local_load(kube: &Kube, name: &str, machine: &str, rate: u64, seconds: u64) -> Value {
     let s = &kube.settings;
