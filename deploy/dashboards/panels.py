@@ -106,6 +106,16 @@ def graph(title, unit, queries, help_text, stacked=False, top=None):
                         "tooltip": {"mode": "multi", "sort": "desc"}}}
 
 
+def bars(title, unit, queries, help_text):
+    """One bar for each instant query."""
+    return {"type": "bargauge", "title": title, "description": help_text,
+            "size": (12, 8), "queries": queries,
+            "fieldConfig": {"defaults": {"unit": unit, "min": 0, "color": {
+                "mode": "fixed", "fixedColor": "blue"}}, "overrides": []},
+            "options": {"reduceOptions": {"calcs": ["last"]}, "orientation": "vertical",
+                        "displayMode": "basic"}}
+
+
 def variable(name, query, label):
     return {"name": name, "label": label, "type": "query", "query": query, "refresh": 2,
             "datasource": {"type": "prometheus", "uid": "${datasource}"}, "includeAll": True,
@@ -151,7 +161,7 @@ def dashboard(uid, title, by, rows):
                 x, y = 0, y + height
             number, height = number + 1, tall
             source = {"type": "prometheus", "uid": "${datasource}"}
-            instant = {"instant": True, "range": False} if panel["type"] == "stat" else {}
+            instant = {"instant": True, "range": False} if panel["type"] != "timeseries" else {}
             targets = [{"refId": chr(ord("A") + i), "datasource": source, "expr": query,
                         "legendFormat": legend or "__auto", **instant}
                        for i, (query, legend) in enumerate(panel["queries"])]

@@ -10,7 +10,7 @@ import sys
 # Bytecode beside the sources would only be in the way.
 sys.dont_write_bytecode = True
 
-from panels import (BY, CONTENT, POD, SITES, by_zone, dashboard, graph, narrowed, offload,
+from panels import (BY, CONTENT, POD, SITES, bars, by_zone, dashboard, graph, narrowed, offload,
                     offloaded_requests, quantile, rate, request_offload, saved, stat, top)
 
 HERE = pathlib.Path(__file__).parent
@@ -19,6 +19,15 @@ PURE, DOWN, RECEIVED = 'mode="pure"', 'state="down"', 'direction="in"'
 
 SUPER_ROLE = 'role="super"'
 SERVER_ERROR = 'class="5xx"'
+CURVE_PERCENTS = (10, 25, 35, 50, 66, 80, 100, 125, 150, 200, 300)
+
+
+def estimated_misses(percents, period):
+    """For each size of the stores, the rate of bytes that the selected nodes would miss."""
+    def query(percent):
+        where = narrowed(POD, f'size_percent="{percent}"')
+        return f"sum(rate(shoal_store_estimated_miss_bytes_total{where}[{period}]))"
+    return [(query(percent), f"{percent} %") for percent in percents]
 
 
 def origin_errors(by, where):
@@ -273,6 +282,12 @@ NODES = ("shoal-nodes", "Shoal: nodes", "pod", [
             (rate("shoal_store_admitted_total", "pod", POD), "{{pod}} admitted")],
               "Admitted objects were requested again soon, and are kept longer. A low share means "
               "that most objects are requested only once."),
+        bars("Miss curve", "binBps", estimated_misses(CURVE_PERCENTS, "$__range"),
+             "Estimated misses with less or more disk, in the time that the dashboard shows. The "
+             "present size is 100 %. Where the bars are level, more disk saves nothing."),
+        graph("Misses with half and twice the disk", "binBps",
+              estimated_misses((50, 100, 200), "$__rate_interval"),
+              "Three points of the miss curve over time. The disk matters while the lines differ."),
         graph("Ghost hits", "ops",
               [(rate("shoal_store_ghost_hits_total", "pod", POD), "{{pod}}")],
               "Lookups that missed, and would have hit with half as large a budget again."),
