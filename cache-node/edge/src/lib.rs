@@ -7,6 +7,8 @@
 //! | [`copies`] | plans and sends copies to other nodes |
 //! | [`history`] | sends purges and changes to the cluster's history |
 //! | [`origin`] | the HTTP client for origins |
+//! | [`pin_capture`] | turns the response to a URL into the objects of a pin |
+//! | [`prefetch`] | fetches objects that no client has requested yet |
 //! | [`signed_url`] | creates and verifies the signatures of URLs |
 //! | [`sweeper`] | removes purged objects from the store |
 //! | [`usage`] | records the names that sites serve, if they opt in |
@@ -19,6 +21,8 @@ pub mod edge;
 pub mod fetch;
 pub mod history;
 pub mod origin;
+pub mod pin_capture;
+pub mod prefetch;
 pub mod signed_url;
 pub mod sweeper;
 pub mod usage;

@@ -11,6 +11,7 @@
 //! |---|---|
 //! | `names` | expands names of images, models and prefixes into requests |
 //! | `request_headers` | normalises a client's headers |
+//! | `pins` | what a pin stores for a URL, and who may read it |
 //! | `rights` | decides which clients may read stored content |
 //! | `rewrite` | follows redirects, and rewrites links and documents |
 //! | `keys` | cache keys, purge labels, and the keys that a request invalidates |
@@ -36,6 +37,7 @@ mod headers_tests;
 pub mod keys;
 pub mod message;
 pub mod names;
+pub mod pins;
 pub mod request_headers;
 pub mod rewrite;
 pub mod rights;

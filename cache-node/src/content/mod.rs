@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 use serde::Deserialize;
+use shoal_edge::prefetch::Prefetcher;
 use shoal_http::caching::vary;
 use shoal_http::keys::resolved_url::{ResolveError, ResolvedUrl};
 use shoal_http::message::hop;
@@ -29,7 +30,7 @@ use crate::admin::{ControlCall, ControlError};
 use crate::config::ClusterSecret;
 use crate::current::Current;
 use crate::directory::Directory;
-use crate::fetch::Fetcher;
+use crate::fetch::{Fetcher, NodeClient};
 use crate::history::HistoryWriter;
 use crate::store::{Store, StoredObject};
 use crate::tasks::Tasks;
@@ -49,6 +50,8 @@ pub(crate) struct ContentCalls {
     pub(crate) secret: ClusterSecret,
     pub(crate) store: Arc<Store>,
     pub(crate) fetcher: Fetcher,
+    pub(crate) client: NodeClient,
+    pub(crate) prefetcher: Prefetcher,
     pub(crate) peers: Peers,
     pub(crate) security: Security,
     pub(crate) tasks: Tasks,

@@ -240,20 +240,20 @@ impl ContentCalls {
         let missing = || plain(StatusCode::NOT_FOUND, Vec::new());
         let (read, wait) = match source {
             DocumentSource::Stored => {
-                let body = Box::pin(self.fetcher.find_stored_document(url)).await;
+                let body = Box::pin(self.client.find_stored_document(url)).await;
                 // A stored redirect or error must not be mistaken for an empty sitemap.
                 let body = body.filter(|body| !body.trim_ascii().is_empty());
                 return Ok(body.map_or_else(missing, |body| plain(StatusCode::OK, body)));
             }
             DocumentSource::Pinned => {
-                let pinned = Box::pin(self.fetcher.find_pinned_document(url, bytes_max)).await;
+                let pinned = Box::pin(self.client.find_pinned_document(url, bytes_max)).await;
                 return Ok(pinned.unwrap_or_else(missing));
             }
             DocumentSource::Upstream(login, wait) => {
-                (self.fetcher.read_document(url, login, bytes_max).boxed(), wait)
+                (self.client.read_document(url, login, bytes_max).boxed(), wait)
             }
             DocumentSource::Current(login, wait) => {
-                (self.fetcher.read_current(url, login, &Method::GET, bytes_max).boxed(), wait)
+                (self.client.read_current(url, login, &Method::GET, bytes_max).boxed(), wait)
             }
         };
         let late = |_| Err(format!("no complete response within {wait:?}"));

@@ -4,6 +4,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use shoal_edge::prefetch::{PREFETCH_QUEUE_MAX, Prefetcher};
 use shoal_http::message::chain::ChainId;
 use shoal_proto::wire::v1;
 use shoal_swarm::{CopyQueues, ExchangeService, Fills, Lanes, PeerService, Peers, Sealer};
@@ -24,7 +25,7 @@ use crate::copies::handoff::HandoffRunner;
 use crate::directory::{Directory, DirectoryConfig, FollowedTier, NodeHooks, SecretFingerprint};
 use crate::drain::{self, DrainHandle};
 use crate::edge::{self, AccessLog, ClientListener, Edge, HealthCheck};
-use crate::fetch::{COPY_QUEUE_MAX, FetchParts, Fetcher, PREFETCH_QUEUE_MAX, pull_copies};
+use crate::fetch::{COPY_QUEUE_MAX, FetchParts, Fetcher, NodeClient, pull_copies};
 use crate::identity::IdentityError;
 use crate::listing::ListingService;
 use crate::membership::Role;
@@ -210,7 +211,7 @@ impl CacheNode {
         };
         let fetcher = Fetcher::new(parts, groups.flights.clone());
         let (flights, session) = (&groups.flights, &groups.session);
-        flights.spawn_until_stopped("prefetches", fetcher.clone().take_prefetches(prefetch_jobs));
+        flights.spawn_until_stopped("prefetches", Prefetcher::new(&fetcher).run(prefetch_jobs));
         flights.spawn_until_stopped("fences", fetcher.sweeper().run());
         flights.spawn_until_stopped("copies", pull_copies(fetcher.clone(), copies));
         let edge = open_edge(running, cache, &sites, &fetcher, &counters, session).await?;
@@ -256,6 +257,8 @@ impl CacheNode {
             secret: cache.secret.clone(),
             store: store.clone(),
             fetcher: self.fetcher.clone(),
+            client: NodeClient::new(&self.fetcher),
+            prefetcher: Prefetcher::new(&self.fetcher),
             peers: self.peers.clone(),
             security: running.config.cluster.security.clone(),
             tasks: groups.flights.clone(),

@@ -21,7 +21,7 @@ use shoal_tier::pins::{PinnedObject, encode_page};
 use super::PinKeeper;
 use super::failure::PinBuildFailure;
 use super::quota::PinQuota;
-use crate::fetch::CapturedRequest;
+use crate::pin_capture::CapturedRequest;
 
 /// Most requests of one build that are fetched at the same time.
 const CONCURRENT_CAPTURES_MAX: usize = 16;
@@ -202,8 +202,7 @@ impl PinKeeper {
     ) -> Result<CapturedRequest, String> {
         let failed = |cause: &str| format!("{}: {cause}", request.url.path());
         for _ in 0..CAPTURE_ATTEMPTS_MAX {
-            let captured =
-                Box::pin(self.parts.fetcher.capture_for_pin(request, resolved, login)).await;
+            let captured = Box::pin(self.capturer.capture(request, resolved, login)).await;
             let CapturedRequest { objects, is_public } =
                 captured.map_err(|cause| failed(&cause))?;
             // Nothing releases a captured object, so the lock is not needed for its protection.

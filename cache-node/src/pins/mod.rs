@@ -1,4 +1,35 @@
-//! Builds pins, and keeps their copies. The rules are in [`shoal_tier::pins`].
+//! A *pin* keeps one version of an image, a model or a list of URLs in the cluster, so that clients get
+//! it even if its origin fails or deletes it.
+//!
+//! # The life of a pin
+//!
+//! 1. **Build.** The node that receives the call expands the name into URLs ([`shoal_http::names`]), and
+//!    fetches each ([`shoal_edge::pin_capture`]). It stores a *pinned response* per URL, under a key of
+//!    its own, so that newer versions cannot replace it. Some URLs also get *metadata*, from which
+//!    further responses are derived, such as the 404 of a file that a model lacks
+//!    ([`shoal_http::pins`]).
+//! 2. **Record.** The index stores the pin and the hashes of its objects ([`shoal_tier::pins`]). Every
+//!    node keeps a *mirror* of all pins on its disk, because any node must know what is pinned when the
+//!    origin fails, also without super-nodes.
+//! 3. **Keep.** An object's *keepers* are the nodes that protect it from eviction. A keeper sends copies
+//!    to the nodes that should have them, and releases its own only after they have confirmed theirs.
+//! 4. **Serve.** If the origin fails, is late or has deleted the content, the read path finds the request
+//!    in the mirror, checks that the client may read it, and gets the pinned response from a keeper
+//!    (`edge/src/fetch/pinned/`).
+//! 5. **Repair.** One node per pin, its *auditor*, counts the copies. It has missing ones sent again, and
+//!    fetches lost objects from the origin. If the index is lost, the newest mirror restores the pins.
+//! 6. **End.** After an unpin, the keepers release the objects, which stay cached. A purge deletes them,
+//!    and flags the pin as purged, so that a keeper that was absent does not serve it again.
+//!
+//! # Decisions
+//!
+//! - Keepers confirm copies to each other, because the index lists holders late and does not know which
+//!   copies are protected. That costs one query per page of objects and peer after the nodes change.
+//! - Derived responses are equivalent to the origin's, but not identical.
+//! - The super-node that commits a purge flags the pins, because an absent keeper cannot tell which
+//!   purges it has missed. Super-nodes therefore keep the labels of pinned objects in memory.
+//!
+//! # Files
 //!
 //! | file | purpose |
 //! |---|---|
@@ -71,6 +102,7 @@ use crate::clock;
 use crate::directory::Directory;
 use crate::fetch::Fetcher;
 use crate::metrics::PinMetrics;
+use crate::pin_capture::PinCapturer;
 use crate::rpc::Channels;
 use crate::store::Store;
 use crate::tasks::{Tasks, next_tick};
@@ -120,6 +152,7 @@ impl ProtectionState {
 /// A node's part in keeping pins.
 pub(crate) struct PinKeeper {
     parts: PinKeeperParts,
+    capturer: PinCapturer,
     begun: Instant,
     roster: Mutex<KeeperRoster>,
     protection: tokio::sync::Mutex<ProtectionState>,
@@ -145,6 +178,7 @@ impl PinKeeper {
     pub(crate) fn start(parts: PinKeeperParts, tasks: &Tasks) -> Arc<Self> {
         let keeper = Arc::new(Self {
             roster: Mutex::new(KeeperRoster::new(parts.repair_after)),
+            capturer: PinCapturer::new(&parts.fetcher),
             parts,
             begun: clock::monotonic(),
             protection: tokio::sync::Mutex::default(),

@@ -124,7 +124,7 @@ impl PinCalls {
         }
         let url = self.prepare_expander(&record, &pin)?.first_url()?.clone();
         url.check_allowed().ok()?;
-        let probe = Box::pin(self.content.fetcher.refuses_guests(&url));
+        let probe = Box::pin(self.content.client.refuses_guests(&url));
         let is_refused = tokio::time::timeout(PROBE_WAIT, probe).await.ok()??;
         Some(self.keeper.refusals.record(record.serial, is_refused))
     }

@@ -3,8 +3,12 @@
 //! that a change of its site has closed, such as a new token, is fetched again as a whole.
 //!
 //! Invariants: the pin keeps its version. A purge of the pin's own name is never undone: it removes the
-//! stored response for the name's first URL (the *guard*), and a purged pin is repaired only while its
-//! guard exists. The replacement pin includes the guard, so a concurrent purge makes it fail.
+//! pinned response of the name's first URL, and a purged pin is repaired only while that response
+//! exists. The replacement pin includes it, so a concurrent purge makes the repair fail.
+//!
+//! Images share layers, and a purge cannot spare the pins of other names. A purge by the pin's digest or
+//! commit looks like that of another tag, so the content returns unless it is unpinned. Logins are not
+//! stored, so private content needs the site's credentials.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -101,7 +105,7 @@ impl PinCalls {
         }
         let Some(expander) = self.prepare_expander(record, &description) else { return };
         let objects = self.content.directory.read_pins(|pins| pins.objects(serial).to_vec());
-        let lookup = expander.first_url().map(|url| self.content.fetcher.derive_pin_lookup(url));
+        let lookup = expander.first_url().map(|url| self.content.client.derive_pin_lookup(url));
         let first = objects.iter().find(|object| Some(object.lookup) == lookup).copied();
         // The site's keys have changed. A bucket's first URL is its listing, which is never pinned.
         if is_disconnected(record) && first.is_none() && description.sample_target.is_empty() {
@@ -111,19 +115,19 @@ impl PinCalls {
             return;
         }
         let Ok(mut relisting) = keeper.begin_own_relisting(record).await else { return };
-        let guard = first.filter(|_| record.is_purged);
+        let required = first.filter(|_| record.is_purged);
         let resolved = Some(description.resolved.as_str()).filter(|it| !it.is_empty());
         let context =
             CaptureContext { serial: relisting.registration.serial, resolved, login: None };
         let listed = async {
             let (mut plan, requests) = self.plan_refetch(record, &objects, expander).await?;
-            if let Some(guard) = guard.filter(|guard| !plan.intact.contains(guard)) {
-                plan.intact.insert(0, guard);
+            if let Some(required) = required.filter(|required| !plan.intact.contains(required)) {
+                plan.intact.insert(0, required);
             }
             keeper.list_objects(&mut relisting, &plan.intact).await?;
-            // Check the guard again: a purge before this point has not marked the replacement, and a
-            // request below could refetch the guard.
-            if guard.is_some() && !self.is_kept(guard, record).await {
+            // Check again: a purge before this point has not marked the replacement, and a
+            // request below could refetch the first URL.
+            if required.is_some() && !self.is_kept(required, record).await {
                 return Err("the name was purged meanwhile".to_owned());
             }
             self.fetch_missing(&mut relisting, context, &plan, &requests).await
@@ -176,7 +180,7 @@ impl PinCalls {
             let expansion = self.content.expand_for_node(expander).await;
             requests = expansion.map_err(|error| error.message)?.requests;
         }
-        let lookups = requests.iter().map(|it| self.content.fetcher.derive_pin_lookup(&it.url));
+        let lookups = requests.iter().map(|it| self.content.client.derive_pin_lookup(&it.url));
         let plan = partition_objects(&counts, &lookups.zip(0..).collect());
         let fetched: Vec<NamedRequest> =
             plan.requests.iter().map(|index| requests[*index].clone()).collect();
@@ -195,7 +199,7 @@ impl PinCalls {
         mut requests: &[NamedRequest],
     ) -> Result<(), String> {
         let (keeper, is_renewal) = (&self.keeper, is_disconnected(&relisting.wanted));
-        // New settings give the answers new keys, so each needs a successor with its lookup key.
+        // New settings give the pinned responses new keys, so each needs a successor with its lookup key.
         let mut outdated: HashMap<ObjectKey, PinnedObject> =
             plan.missing.iter().filter(|_| is_renewal).map(|it| (it.lookup, *it)).collect();
         let mut listed: HashSet<_> = plan.intact.iter().copied().collect();
@@ -247,7 +251,7 @@ impl PinCalls {
 }
 
 /// PURE. Divides a pin's objects, given their copies and the index of each request by its lookup key.
-/// A pin lists the answer to each request first, and then its body and notes.
+/// A pin lists the pinned response to each request first, and then its body and metadata.
 fn partition_objects(
     counts: &[(PinnedObject, usize)],
     requests: &HashMap<ObjectKey, usize>,
@@ -280,7 +284,7 @@ mod tests {
 
     #[test]
     fn only_the_requests_that_have_lost_an_object_are_fetched() {
-        // Multiples of ten are answers. The upstream no longer lists 40.
+        // Multiples of ten are pinned responses. The upstream no longer lists 40.
         let counts = [(10, 1), (11, 2), (20, 1), (21, 0), (22, 1), (30, 0), (40, 1), (50, 1)];
         let counts = counts.map(|(number, kept)| (pinned(number), kept));
         let requests = [10, 20, 30, 50].map(|number| pinned(number).lookup);

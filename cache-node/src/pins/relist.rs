@@ -1,5 +1,5 @@
 //! Replaces a pin by a new pin of the same version, using ordinary index changes. This changes the
-//! number of copies, or clears the purge mark. Cached objects need no request to the upstream.
+//! number of copies, or clears the purge flag. Cached objects need no request to the upstream.
 //!
 //! Invariants: the replacement becomes complete only if its objects exist, and the old pin has not been
 //! removed or purged meanwhile. The replacement never grants wider read access than the old pin.

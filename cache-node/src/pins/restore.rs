@@ -3,8 +3,8 @@
 //!
 //! A pin keeps its serial, so several nodes may restore it at the same time.
 //!
-//! A purged pin is restored without its objects. Its mark does not say which of them the lost fences
-//! covered, so they become ordinary objects, which the origin must validate.
+//! A purged pin is restored without its objects. The flag `is_purged` does not say which of them
+//! the lost fences covered, so they become ordinary objects, which the origin must validate.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use shoal_proto::wire::v1::change_pin::Change;
 use shoal_proto::wire::v1::{self, PinPhase, PinRecord, PinsVersion};
 use shoal_tier::pins::encode_page;
 use shoal_tier::pins::mirror::PinMirror;
-use shoal_tier::pins::saved::{InheritanceStep, MirroredPin, decide_inheritance};
+use shoal_tier::pins::saved::{MirroredPin, PinRestoreStep, decide_restore_step};
 
 use super::build::BuildRegistration;
 use super::states::UNCOUNTED;
@@ -39,10 +39,10 @@ impl PinKeeper {
     pub(super) async fn keep_restoring(self: Arc<Self>) {
         loop {
             tokio::time::sleep(TICK).await;
-            let inheritance = self.parts.directory.find_inheritance().filter(|it| !it.is_settled);
+            let inheritance = self.parts.directory.find_restore_state().filter(|it| !it.is_settled);
             if let Some(version) = inheritance.and_then(|it| it.version) {
                 self.restore_until_current(version).await;
-                self.parts.directory.settle_inheritance().await;
+                self.parts.directory.finish_restore().await;
                 if let Err(error) = self.parts.directory.update_pins().await {
                     tracing::debug!(%error, "the pins were not updated");
                 }
@@ -60,7 +60,7 @@ impl PinKeeper {
                 continue;
             }
             let step = self.compare_mirrors(own).await;
-            if step == InheritanceStep::Wait && clock::since(begun) < WAIT_MAX {
+            if step == PinRestoreStep::Wait && clock::since(begun) < WAIT_MAX {
                 continue;
             }
             match self.restore_all(step).await {
@@ -72,7 +72,7 @@ impl PinKeeper {
         tracing::error!("the new index refuses some pins; check `shoal pins`, and pin them again");
     }
 
-    async fn compare_mirrors(&self, own: PinsVersion) -> InheritanceStep {
+    async fn compare_mirrors(&self, own: PinsVersion) -> PinRestoreStep {
         let (view, me) = (self.parts.directory.view(), self.parts.directory.node_id());
         let others = view.nodes_up().map(|node| node.id).filter(|id| *id != me);
         let queries: Vec<_> = others
@@ -80,17 +80,17 @@ impl PinKeeper {
             .map(|id| async move { Some((id, self.call_quota(id).await.ok()?.inheritance?)) })
             .collect();
         let reports: Vec<_> = join_all(queries).await.into_iter().flatten().collect();
-        decide_inheritance(me, own, &reports)
+        decide_restore_step(me, own, &reports)
     }
 
     /// Returns false if the index has refused a pin.
-    async fn restore_all(self: &Arc<Self>, step: InheritanceStep) -> Result<bool, RpcError> {
+    async fn restore_all(self: &Arc<Self>, step: PinRestoreStep) -> Result<bool, RpcError> {
         let indexed = self.parts.directory.read_indexed_pins().await?;
         let (mut pins, mut is_done) =
             (self.parts.directory.read_pins(PinMirror::list_complete), true);
         // Skip pins that were sealed with another cluster secret: they match no objects here.
         pins.retain(|pin| !open_description(&self.parts.sealer, &pin.record).id.is_empty());
-        if step == InheritanceStep::Adopt {
+        if step == PinRestoreStep::Adopt {
             // The newest mirror may be that of a node that has missed a purge.
             pins.retain(|pin| lacks_purge_mark(&indexed, &pin.record));
             if pins.is_empty() {
@@ -129,12 +129,12 @@ impl PinKeeper {
     }
 }
 
-/// PURE. Whether the index has a purged pin without its mark.
+/// PURE. Whether the index has a purged pin without its flag.
 fn lacks_purge_mark(indexed: &[PinRecord], record: &PinRecord) -> bool {
     record.is_purged && indexed.iter().any(|it| it.serial == record.serial && !it.is_purged)
 }
 
-/// PURE. The changes that add a pin and its marks to an index with these records.
+/// PURE. The changes that add a pin and its flags to an index with these records.
 fn plan_changes(pin: &MirroredPin, indexed: &[PinRecord], builder_node_id: u64) -> Vec<Change> {
     let (record, mut changes) = (&pin.record, Vec::new());
     let known = indexed.iter().find(|it| it.serial == record.serial);
@@ -145,7 +145,7 @@ fn plan_changes(pin: &MirroredPin, indexed: &[PinRecord], builder_node_id: u64) 
     if is_replaced {
         return changes;
     }
-    // A recovered index that has the pin's mark has the fence too.
+    // A recovered index that has the pin's flag has the fence too.
     let has_fence = |it: &PinRecord| it.is_purged && it.began_position == record.began_position;
     let is_obsolete = known.is_some_and(|it| {
         it.phase() == PinPhase::Failed || (record.is_purged && it.pages > 0 && !has_fence(it))

@@ -53,7 +53,7 @@ impl pin_keeper_server::PinKeeper for PinKeeperService {
     ) -> Result<Response<v1::PinQuotaReply>, Status> {
         Ok(Response::new(v1::PinQuotaReply {
             quota_bytes: self.0.quota_bytes(),
-            inheritance: self.0.parts.directory.find_inheritance(),
+            inheritance: self.0.parts.directory.find_restore_state(),
         }))
     }
 

@@ -70,7 +70,7 @@ impl PinCalls {
         }
     }
 
-    /// Whether the pin answers a URL under each path rule that applies to it; `None` if an answer
+    /// Whether the pin answers a URL under each path rule that applies to it; `None` if a pinned response
     /// cannot be read now.
     async fn is_served(&self, record: &PinRecord) -> Option<bool> {
         let pin = open_description(&self.keeper.parts.sealer, record);
@@ -83,18 +83,18 @@ impl PinCalls {
         if urls.iter().any(|url| url.check_allowed().is_err()) {
             return Some(false);
         }
-        let answers: HashMap<_, _> = self.content.directory.read_pins(|pins| {
+        let pinned_keys: HashMap<_, _> = self.content.directory.read_pins(|pins| {
             pins.objects(record.serial).iter().map(|it| (it.lookup, it.key)).collect()
         });
         let mut by_rule = HashMap::new();
         for url in &urls {
-            let answer = answers.get(&fetcher.derive_pin_lookup(url));
+            let listed = pinned_keys.get(&self.content.client.derive_pin_lookup(url));
             let sample = by_rule.entry(Arc::as_ptr(&url.site).addr()).or_insert(None);
-            *sample = sample.or(answer.map(|key| (&url.site, *key)));
+            *sample = sample.or(listed.map(|key| (&url.site, *key)));
         }
         for sample in by_rule.into_values() {
             let Some((site, key)) = sample else { return Some(is_excused) };
-            if !fetcher.is_answer_served(site, key).await? {
+            if !fetcher.is_pinned_response_served(site, key).await? {
                 return Some(false);
             }
         }

@@ -75,7 +75,7 @@ impl PinCalls {
 
     async fn read_version(&self, query: &VersionQuery) -> Result<String, String> {
         for method in query.methods() {
-            let read = self.content.fetcher.read_current(&query.url, None, method, query.bytes_max);
+            let read = self.content.client.read_current(&query.url, None, method, query.bytes_max);
             let NamedDocument { status, headers, body } = Box::pin(read).await?;
             if status != StatusCode::OK {
                 return Err(format!("the origin answers {status}"));

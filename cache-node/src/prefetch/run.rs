@@ -10,6 +10,7 @@ use futures::{StreamExt, stream};
 use serde::Deserialize;
 use shoal_base::backoff::Backoff;
 use shoal_edge::copies::CopyReply;
+use shoal_edge::prefetch::NamedObject;
 use shoal_http::names::{CallerLogin, NamedRequest, redact_message, redact_name};
 use shoal_proto::ObjectKey;
 use shoal_proto::units::format_size;
@@ -20,7 +21,6 @@ use crate::admin::ControlError;
 use crate::admin::prefetches::PrefetchFailure;
 use crate::content::names::format_url;
 use crate::copies::wait::CopyWait;
-use crate::fetch::NamedObject;
 use crate::membership::owners::NodeRank;
 use crate::membership::{ClusterView, Member};
 
@@ -162,9 +162,9 @@ impl PrefetchCalls {
             && plan.whole_sites.iter().any(|site| site == request.url.site.name());
         let (fetched, own_share) = match &plan.login {
             Some(login) => {
-                let fetcher = &self.content.fetcher;
+                let prefetcher = &self.content.prefetcher;
                 let fetch =
-                    Box::pin(fetcher.fetch_named(&request.url, Some(login), follows_redirects));
+                    Box::pin(prefetcher.fetch_named(&request.url, Some(login), follows_redirects));
                 let view = self.content.directory.view();
                 let own = view.member(self.content.directory.node_id());
                 let (fetched, counted) = self.with_progress(plan, request, own, fetch).await;
@@ -252,7 +252,7 @@ impl PrefetchCalls {
             secure: url.secure,
         };
         if node.id == self.content.directory.node_id() {
-            return Box::pin(self.content.fetcher.prefetch(source, follows_redirects)).await;
+            return Box::pin(self.content.prefetcher.prefetch(source, follows_redirects)).await;
         }
         let key = url.request_key(self.content.secret.as_bytes(), &http::HeaderMap::new());
         let result = self

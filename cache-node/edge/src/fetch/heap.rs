@@ -8,6 +8,6 @@ use std::pin::Pin;
 
 /// Creates and boxes a future in a stack frame that ends before the future is polled. It allocates,
 /// so use it for branches that a plain hit does not take.
-pub(super) fn on_heap<F: Future>(create: impl FnOnce() -> F) -> Pin<Box<F>> {
+pub(crate) fn on_heap<F: Future>(create: impl FnOnce() -> F) -> Pin<Box<F>> {
     Box::pin(create())
 }

@@ -9,13 +9,11 @@
 //! | `borrowed_uses` | tells owners what this node serves from its memory |
 //! | `copy_receiver` | pulls the copies that other nodes request |
 //! | `owner` | serves and stores small objects for other nodes |
-//! | `prefetch` | fetches objects that nobody has requested yet |
-//! | `pin_capture` | turns the response to a URL into the answer of a pin |
-//! | `named` | sends the requests of a name as its clients would |
+//! | `node_client` | the node's own requests, for prefetches, pins and purges |
 //! | `read` | the whole path of a request |
 //! | `outage` | classifies the origin's result, ends the wait for it, and lists the fallbacks |
 //! | `public` | finds out and records what guests may read |
-//! | `pinned` | the answers of pins |
+//! | `pinned` | serves pinned responses |
 //! | `private` | sites whose origin authorises each client |
 //! | `by_key` | gives a key's response the form that its client wants |
 //! | `compressed` | compressed copies of stored responses |
@@ -42,12 +40,10 @@ mod flights;
 mod gate;
 mod heap;
 mod lookup;
-mod named;
+mod node_client;
 mod outage;
 mod owner;
-mod pin_capture;
 mod pinned;
-mod prefetch;
 mod private;
 mod public;
 mod purges;
@@ -68,10 +64,11 @@ use shoal_swarm::{CopyRoom, ExchangeClient, Fills, Gatherer, Peers};
 
 pub use crate::store::Hit;
 pub use copy_receiver::{PULLED_COPIES_MAX, pull_copies};
-pub use named::NamedDocument;
-pub use pin_capture::CapturedRequest;
-pub use prefetch::{NamedObject, PREFETCH_QUEUE_MAX};
+pub(crate) use heap::on_heap;
+pub use node_client::{NamedDocument, NodeClient};
+pub(crate) use pinned::guests::GuestProof;
 pub use purges::PurgeResult;
+pub(crate) use request::guest::collect_body;
 pub(crate) use request::miss_gate::{MissCharge, MissGate};
 pub use request::types::{
     BaseRequest, BodyError, BodyPiece, BodyStream, Duplex, Extent, FetchError, FetchRequest,
@@ -79,6 +76,7 @@ pub use request::types::{
     Result, StaleReason, Trailers, UpgradeOutcome,
 };
 pub use response::fetched::{Fetched, FetchedObject};
+pub(crate) use sources::verify::verify_passed;
 
 use crate::copies::CopySender;
 use crate::current::Current;

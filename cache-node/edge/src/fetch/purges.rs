@@ -8,7 +8,7 @@ use http::{HeaderMap, StatusCode};
 use shoal_http::keys::invalidate::find_linked_object;
 use shoal_http::keys::key::{object_key, purged_keys};
 use shoal_http::keys::label;
-use shoal_http::rights::pinned;
+use shoal_http::pins::responses;
 use shoal_http::site::Site;
 use shoal_http::upstream::RequestPolicy;
 use shoal_proto::wire::v1::PurgeReply;
@@ -182,8 +182,14 @@ impl Fetcher {
     /// the response only names it, as a form's redirect does. Any visitor can cause that, so a pinned URL
     /// then gets a soft purge, which spares its pin.
     pub async fn invalidate_written(&self, site: &Site, key: ObjectKey, is_named: bool) {
-        let lookup =
-            pinned::lookup_key(&self.inner.secret, site, &RequestPolicy::default(), &key, "", "");
+        let lookup = responses::lookup_key(
+            &self.inner.secret,
+            site,
+            &RequestPolicy::default(),
+            &key,
+            "",
+            "",
+        );
         let is_pinned = self.inner.directory.find_pinned(&lookup).is_some();
         let kind = if is_pinned && is_named {
             Invalidation::Soft

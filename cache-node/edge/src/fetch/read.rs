@@ -17,7 +17,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use http::Method;
-use shoal_http::rights::pinned::OriginLapse;
+use shoal_http::pins::responses::OriginLapse;
 
 use super::Fetcher;
 use super::heap::on_heap;

@@ -8,8 +8,8 @@ use super::expander::{DocumentKind, Expander, ManifestUse, PendingDocument};
 use super::grammar::{ImageReference, is_digest};
 use super::{ReadDocument, find_next_page};
 use crate::keys::resolved_url::{ResolveError, ResolvedUrl};
-use crate::upstream::registry_pins::{
-    AttachmentTarget, ManifestNotes, REFERRERS, Referrer, TAG_SUFFIXES,
+use crate::pins::registry::{
+    AttachmentTarget, ManifestMetadata, REFERRERS, Referrer, TAG_SUFFIXES,
 };
 
 /// Deepest level of attachments that is pinned. The signature of an attestation has level 2.
@@ -30,10 +30,10 @@ impl Expander {
         digest: &str,
         level: u8,
     ) -> Result<(), ResolveError> {
-        if !self.is_for_pin() || level >= LEVEL_MAX || self.manifest_notes.contains_key(digest) {
+        if !self.is_for_pin() || level >= LEVEL_MAX || self.manifest_metadata.contains_key(digest) {
             return Ok(());
         }
-        self.manifest_notes.insert(digest.to_owned(), ManifestNotes::default());
+        self.manifest_metadata.insert(digest.to_owned(), ManifestMetadata::default());
         let level = level + 1;
         let referrers = self.image_url(image, REFERRERS, digest)?;
         self.queue_document(referrers, DocumentKind::Referrers { level })?;
@@ -44,7 +44,7 @@ impl Expander {
         Ok(())
     }
 
-    /// Adds a page of referrers. The list is added to the notes only after its last page.
+    /// Adds a page of referrers. The list is added to the metadata only after its last page.
     pub(super) fn add_referrers(
         &mut self,
         image: &ImageReference,
@@ -64,7 +64,7 @@ impl Expander {
         let mut all = self.partial_referrers.remove(&listed.subject).unwrap_or_default();
         all.extend(referrers);
         let Some(link) = find_next_page(document) else {
-            self.manifest_notes.entry(listed.subject).or_default().referrers = Some(all);
+            self.manifest_metadata.entry(listed.subject).or_default().referrers = Some(all);
             return Ok(());
         };
         // Only the link's query is used, so the page belongs to the same list at the same registry.
@@ -91,8 +91,8 @@ impl Expander {
             status @ (400 | 404 | 405 | 406) => status,
             _ => return,
         };
-        if let Some(notes) = self.manifest_notes.get_mut(&missing.subject) {
-            notes.missing.insert(missing.name.to_owned(), status);
+        if let Some(metadata) = self.manifest_metadata.get_mut(&missing.subject) {
+            metadata.missing.insert(missing.name.to_owned(), status);
         }
     }
 }

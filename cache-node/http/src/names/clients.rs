@@ -10,8 +10,8 @@ use shoal_proto::ObjectHead;
 
 use super::grammar::{canonical_registry, is_word};
 use crate::caching::{parts, vary};
+use crate::pins::registry::{INDEX_TYPE, REFERRERS};
 use crate::site::Site;
-use crate::upstream::registry_pins::{INDEX_TYPE, REFERRERS};
 use crate::upstream::{self, UpstreamKind, find_host_bucket, ollama};
 
 /// The `Accept` of containerd for manifests. Without these types, registries convert or refuse.

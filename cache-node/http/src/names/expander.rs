@@ -15,9 +15,9 @@ use super::{
 };
 use crate::keys::resolved_url::{ResolveError, ResolvedUrl};
 use crate::message::resume::is_transient;
+use crate::pins::registry::{ManifestMetadata, Referrer};
 use crate::site::{Site, Sites};
-use crate::upstream::hub_pins::TreeEntry;
-use crate::upstream::registry_pins::{ManifestNotes, Referrer};
+use crate::upstream::hub_api::TreeEntry;
 
 /// Most requests of one name.
 pub const REQUESTS_MAX: usize = 200_000;
@@ -28,8 +28,8 @@ const TARGETS_BYTES_MAX: usize = 64 * 1024 * 1024;
 const DOCUMENTS_MAX: usize = 1_000;
 /// Most optional documents that are read at the same time.
 const CONCURRENT_DOCUMENTS_MAX: usize = 8;
-/// Longest notes, in bytes; longer ones are left out.
-pub const NOTES_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Longest metadata, in bytes; longer metadata is left out.
+pub const METADATA_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Most globs and platforms of one name, and the longest of them in bytes.
 const OPTIONS_MAX: usize = 64;
 const OPTION_BYTES_MAX: usize = 1_024;
@@ -118,11 +118,11 @@ pub struct Expander {
     pub(super) faults: Vec<ResolveError>,
     /// The target of each queued manifest, and whether its layers are wanted.
     pub(super) queued_manifests: HashSet<(String, bool)>,
-    /// For a pin: the notes of manifests, and the unfinished lists of their referrers, by digest.
-    pub(super) manifest_notes: HashMap<String, ManifestNotes>,
+    /// For a pin: the metadata of manifests, and the unfinished lists of their referrers, by digest.
+    pub(super) manifest_metadata: HashMap<String, ManifestMetadata>,
     pub(super) partial_referrers: HashMap<String, Vec<Referrer>>,
     /// For a pin: the files and folders of a repository.
-    pub(super) tree_notes: Vec<TreeEntry>,
+    pub(super) tree_metadata: Vec<TreeEntry>,
     /// The URL of the tag or branch, and that of the version which is expanded instead.
     pub(super) kept_version: Option<[ResolvedUrl; 2]>,
     recipient: LoginRecipient,
@@ -144,7 +144,7 @@ impl Expander {
         Self::begin(sites, spec, ExpansionPurpose::Prefetch)
     }
 
-    /// The expansion for a pin. It adds what clients request besides the content, and notes.
+    /// The expansion for a pin. It adds what clients request besides the content, and metadata.
     ///
     /// # Errors
     /// As [`Expander::new`].
@@ -168,9 +168,9 @@ impl Expander {
             skipped: 0,
             faults: Vec::new(),
             queued_manifests: HashSet::new(),
-            manifest_notes: HashMap::new(),
+            manifest_metadata: HashMap::new(),
             partial_referrers: HashMap::new(),
-            tree_notes: Vec::new(),
+            tree_metadata: Vec::new(),
             kept_version: None,
             recipient: LoginRecipient::default(),
             pending: VecDeque::new(),
@@ -328,8 +328,9 @@ impl Expander {
         let mut requests = std::mem::take(&mut self.requests);
         requests.sort_by_key(|request| request.role);
         for request in requests.iter_mut().filter(|_| self.is_for_pin()) {
-            let notes = self.find_notes(&request.url).filter(|it| it.len() <= NOTES_BYTES_MAX);
-            request.notes = notes.map(Into::into);
+            let metadata =
+                self.find_metadata(&request.url).filter(|it| it.len() <= METADATA_BYTES_MAX);
+            request.metadata = metadata.map(Into::into);
             let kept =
                 self.kept_version.as_ref().filter(|[url, _]| url.target == request.url.target);
             request.source = kept.map(|[_, source]| Box::new(source.clone()));
@@ -345,13 +346,13 @@ impl Expander {
         })
     }
 
-    /// The notes whose subject is `url`.
-    fn find_notes(&self, url: &ResolvedUrl) -> Option<Vec<u8>> {
+    /// The metadata that describes `url`.
+    fn find_metadata(&self, url: &ResolvedUrl) -> Option<Vec<u8>> {
         if let ContentName::Repository(repository) = &self.name {
-            return self.find_tree_notes(repository, url);
+            return self.find_tree_metadata(repository, url);
         }
         let (_, digest) = url.path().rsplit_once("/manifests/")?;
-        serde_json::to_vec(self.manifest_notes.get(digest)?).ok()
+        serde_json::to_vec(self.manifest_metadata.get(digest)?).ok()
     }
 
     /// Adds a request; false if the expansion already has it.

@@ -1,6 +1,6 @@
 //! PURE. Expands a model or a dataset as `snapshot_download` does: it resolves the revision to a
 //! commit, lists that commit's files, and requests each file by the commit. A pin also has
-//! the other documents that `from_pretrained` reads, and notes about all files.
+//! the other documents that `from_pretrained` reads, and metadata about all files.
 
 use std::sync::Arc;
 
@@ -12,15 +12,15 @@ use super::{
 };
 use crate::keys::resolved_url::{ResolveError, ResolvedUrl};
 use crate::message::digest::read_hex;
-use crate::upstream::hub_pins::{TreeEntry, read_commit, tree_target};
+use crate::upstream::hub_api::{TreeEntry, read_commit, tree_target};
 use crate::uri::reference::{relative, split_reference};
 
 /// The revision of a name without one.
 const DEFAULT_REVISION: &str = "main";
 /// Number of hexadecimal digits in a commit hash.
 const COMMIT_DIGITS: usize = 40;
-/// Most files and folders of a commit that has notes.
-const NOTED_ENTRIES_MAX: usize = 20_000;
+/// Most files and folders of a commit that has metadata.
+const METADATA_ENTRIES_MAX: usize = 20_000;
 
 impl HubRepository {
     /// `models/ID` or `datasets/ID`, as in the paths of the API.
@@ -130,8 +130,8 @@ impl Expander {
         let folder = repository.files_path() + self.resolved.as_deref().unwrap_or_default();
         let branch = Some(repository.files_path() + &repository.encoded_revision())
             .filter(|branch| self.is_for_pin() && *branch != folder);
-        if self.is_for_pin() && self.tree_notes.len() <= NOTED_ENTRIES_MAX {
-            self.tree_notes.extend_from_slice(&entries);
+        if self.is_for_pin() && self.tree_metadata.len() <= METADATA_ENTRIES_MAX {
+            self.tree_metadata.extend_from_slice(&entries);
         }
         for TreeEntry { kind, path, size, lfs, .. } in entries {
             if kind != "file" || !self.selects(&path) {
@@ -160,15 +160,16 @@ impl Expander {
         self.add_pointer(self.base.url(next)?, DocumentKind::Tree)
     }
 
-    /// The notes about a repository, if `url` is their subject.
-    pub(super) fn find_tree_notes(
+    /// The metadata about a repository, if `url` is the URL that it describes.
+    pub(super) fn find_tree_metadata(
         &self,
         repository: &HubRepository,
         url: &ResolvedUrl,
     ) -> Option<Vec<u8>> {
-        let is_subject = url.target == tree_target(&repository.api_name(), self.resolved.as_ref()?);
-        let is_complete = (1..=NOTED_ENTRIES_MAX).contains(&self.tree_notes.len());
-        (is_subject && is_complete).then(|| serde_json::to_vec(&self.tree_notes).ok())?
+        let is_described =
+            url.target == tree_target(&repository.api_name(), self.resolved.as_ref()?);
+        let is_complete = (1..=METADATA_ENTRIES_MAX).contains(&self.tree_metadata.len());
+        (is_described && is_complete).then(|| serde_json::to_vec(&self.tree_metadata).ok())?
     }
 }
 

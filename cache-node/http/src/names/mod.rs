@@ -52,7 +52,7 @@ pub use clients::{
     browser_headers, client_headers, group_name, group_version, is_hub_document, sends_head_first,
     with_anonymous_tokens,
 };
-pub use expander::{Expander, NOTES_BYTES_MAX, PendingDocument, REQUESTS_MAX};
+pub use expander::{Expander, METADATA_BYTES_MAX, PendingDocument, REQUESTS_MAX};
 pub use grammar::{
     BucketPrefix, ContentName, HubRepository, ImageReference, NAME_PREFIXES, OllamaModel, is_name,
 };
@@ -140,8 +140,8 @@ pub struct NamedRequest {
     pub role: RequestRole,
     /// The SHA-256 of a tag's manifest, or that under which a hub's large file is stored.
     pub sha256: Option<Sha256>,
-    /// The [notes](crate::upstream::pinned) that a pin keeps with the response.
-    pub notes: Option<Bytes>,
+    /// The [metadata](crate::pins::metadata) that a pin keeps with the response.
+    pub metadata: Option<Bytes>,
     /// The URL by digest or commit that is fetched instead, since the tag or branch may have moved.
     pub source: Option<Box<ResolvedUrl>>,
     /// The target by a branch that a pin answers with this response too, so its purges must cover it.
@@ -158,7 +158,7 @@ impl NamedRequest {
             bytes: None,
             role: RequestRole::Content,
             sha256: None,
-            notes: None,
+            metadata: None,
             source: None,
             branch_target: None,
             may_be_outdated: false,

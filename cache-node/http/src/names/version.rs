@@ -8,7 +8,7 @@ use super::grammar::ContentName;
 use super::{ReadDocument, format_digest};
 use crate::keys::resolved_url::{ResolveError, ResolvedUrl};
 use crate::message::digest;
-use crate::upstream::hub_pins::read_commit;
+use crate::upstream::hub_api::read_commit;
 
 /// The request for the current version of a name.
 #[derive(Clone, Debug)]

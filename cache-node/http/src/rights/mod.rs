@@ -10,14 +10,12 @@
 //! | `probe` | a cheap version of the client's request, and the meaning of its status |
 //! | `permission` | the version that a response identifies, and the access decision |
 //! | [`public`] | records of anonymously readable content, for outages |
-//! | [`pinned`] | the responses that pins keep, and their readers |
 //! | [`headers`] | which headers of private content reach which client |
 //! | [`secret_headers`] | which of a client's headers are sent with the site's own secret |
 
 mod claim;
 pub mod headers;
 mod permission;
-pub mod pinned;
 mod probe;
 pub mod public;
 pub mod secret_headers;

@@ -25,7 +25,7 @@ use crate::message::resume::ResponseHead;
 use crate::rewrite::follow::ContentSource;
 use crate::site::Site;
 use crate::upstream::RequestPolicy;
-use crate::upstream::hub_pins::{COMMIT_HEADER, convert_equivalent};
+use crate::upstream::hub_api::{COMMIT_HEADER, convert_equivalent};
 
 /// Longest record, in bytes: it is sent inline with its manifest.
 pub const RECORD_BYTES_MAX: usize = INLINE_BODY_BYTES_MAX as usize;

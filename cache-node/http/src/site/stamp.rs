@@ -111,13 +111,13 @@ impl SiteStamp {
 }
 
 impl Site {
-    /// Stamps the headers of a pin's answer. If the origin authorises each client, stored content
-    /// outlasts a change of the site, but the answer was permitted under the current settings.
-    pub fn stamp_answer(&self, headers: &mut Vec<Header>) {
+    /// Stamps the headers of a pinned response. If the origin authorises each client, stored content
+    /// outlasts a change of the site, but the pinned response was permitted under the current settings.
+    pub fn stamp_pinned(&self, headers: &mut Vec<Header>) {
         if self.origin_authorizes() {
             headers
                 .retain(|it| it.name != VARIANT_HEADER || !it.value.starts_with(START.as_bytes()));
-            // A selected registry gets no `request_headers`, and may share its answers with the
+            // A selected registry gets no `request_headers`, and may share its pinned responses with the
             // site's own origin, which has another stamp.
             headers.extend(self.selected_registry().is_none().then(|| self.stamp.to_header()));
         }

@@ -21,8 +21,8 @@ use http::header::{
 };
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 
+use super::hub_api::COMMIT_HEADER;
 use super::kind::{Upstream, UpstreamKind};
-use super::pin_protocol::{COMMIT_HEADER, PinProtocol};
 use super::policy::{AdaptedRequest, Adapter, DigestGroup, RequestPolicy};
 use super::targets::{plain_segments, split_query};
 use crate::caching::directives::ResponseDirectives;
@@ -111,10 +111,6 @@ impl Upstream for ModelHub {
 
     fn follows_own_redirects(&self, _site: &Site) -> bool {
         true
-    }
-
-    fn pin_protocol(&self) -> Option<&'static dyn PinProtocol> {
-        Some(&Self)
     }
 
     fn adapter(&self) -> Option<&'static dyn Adapter> {
@@ -223,7 +219,7 @@ pub(super) fn remove_api_prefix(path: &str) -> Option<String> {
     Some(segments.join("/"))
 }
 
-pub(super) fn is_commit(revision: &str) -> bool {
+pub(crate) fn is_commit(revision: &str) -> bool {
     revision.len() == COMMIT_DIGITS && revision.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 

@@ -2,7 +2,6 @@
 
 use http::StatusCode;
 
-use super::pin_protocol::PinProtocol;
 use super::policy::{Adapter, RequestPolicy};
 use super::targets::find_storage_digest;
 use crate::message::digest::UrlDigest;
@@ -72,11 +71,6 @@ pub(super) trait Upstream: Sync {
     /// The headers of an empty success that Shoal returns during an outage, if clients request this
     /// target only to test their connection.
     fn ping_headers(&self, _target: &str) -> Option<&'static [(&'static str, &'static str)]> {
-        None
-    }
-
-    /// What pins need to know of this kind's protocol.
-    fn pin_protocol(&self) -> Option<&'static dyn PinProtocol> {
         None
     }
 

@@ -6,6 +6,7 @@
 //! | module | upstream |
 //! |---|---|
 //! | `hub` | model hubs with the API of Hugging Face |
+//! | [`hub_api`] | the targets and documents of that API |
 //! | `s3` | object stores with the API of S3 |
 //! | `cloud_stores` | what Google's and Azure's stores add to that API |
 //! | `registry` | container registries |
@@ -13,14 +14,13 @@
 //! | [`packages`] | package indexes, which are otherwise like `web` |
 //! | `web` | everything else, git-lfs included |
 //!
-//! They implement the traits in `kind` and `pin_protocol`, fill in the types in `policy`, and share
+//! They implement the trait in `kind`, fill in the types in `policy`, and share
 //! the parsers in `targets`.
 //!
 //! Five modules apply to every kind: `site_variant` selects a site's settings for a target,
 //! [`spellings`] gives a resource one key, [`denials`] applies deny rules,
 //! [`link_routes`] routes requests for rewritten links, and [`throttling`] decides whose throttling
-//! affects the cluster. [`pinned`] has what pins need of a protocol, from `hub_pins` and
-//! `registry_pins`.
+//! affects the cluster.
 //!
 //! Invariant: the site's settings select the module. A path that only looks like that of another
 //! kind of upstream gets none of that kind's wider permissions.
@@ -44,23 +44,21 @@ mod cloud_stores;
 pub mod denials;
 pub(crate) mod earlier_releases;
 mod hub;
-pub mod hub_pins;
+pub mod hub_api;
 mod kind;
 pub mod link_routes;
 pub mod ollama;
 pub mod packages;
-mod pin_protocol;
-pub mod pinned;
 mod policy;
 mod registry;
-pub(crate) mod registry_pins;
 mod s3;
 mod site_variant;
 pub mod spellings;
-mod targets;
+pub(crate) mod targets;
 pub mod throttling;
 mod web;
 
+pub(crate) use hub::is_commit;
 pub(crate) use kind::UpstreamKind;
 pub use policy::{
     AdaptedRequest, Adapter, AllowedConditions, DigestGroup, ProbeMethod, RequestPolicy,

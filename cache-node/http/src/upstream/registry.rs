@@ -14,7 +14,6 @@ use std::borrow::Cow;
 use http::StatusCode;
 
 use super::kind::{Upstream, UpstreamKind};
-use super::pin_protocol::PinProtocol;
 use super::policy::{ProbeMethod, RequestPolicy};
 use super::targets::{find_storage_digest, plain_segments, split_query};
 use super::{ollama, web};
@@ -78,10 +77,6 @@ impl Upstream for Registry {
 
     fn ping_headers(&self, target: &str) -> Option<&'static [(&'static str, &'static str)]> {
         (target == "/v2/").then_some(&[("docker-distribution-api-version", "registry/2.0")])
-    }
-
-    fn pin_protocol(&self) -> Option<&'static dyn PinProtocol> {
-        Some(&Self)
     }
 
     fn pages_by_link(&self) -> bool {

@@ -8,20 +8,20 @@ pub(super) fn decode_leniently(target: &str) -> String {
 }
 
 /// The segments of a path, if no server could resolve it to another path.
-pub(super) fn plain_segments(path: &str) -> Option<Vec<&str>> {
+pub(crate) fn plain_segments(path: &str) -> Option<Vec<&str>> {
     let segments: Vec<_> = path.split('/').skip(1).collect();
     let is_odd = |segment: &&str| matches!(*segment, "" | "." | "..");
     (!path.contains(['\\', ';']) && !segments.iter().any(is_odd)).then_some(segments)
 }
 
 /// Splits a target into its path and the names of its query parameters.
-pub(super) fn split_query(target: &str) -> (&str, impl Iterator<Item = &str>) {
+pub(crate) fn split_query(target: &str) -> (&str, impl Iterator<Item = &str>) {
     let path = target.split_once('?').map_or(target, |(path, _)| path);
     (path, list_parameters(target).map(|(name, _)| name))
 }
 
 /// The names and values of a target's query parameters, as they are spelled.
-pub(super) fn list_parameters(target: &str) -> impl Iterator<Item = (&str, &str)> {
+pub(crate) fn list_parameters(target: &str) -> impl Iterator<Item = (&str, &str)> {
     let query = target.split_once('?').map_or("", |(_, query)| query);
     let pairs = query.split('&').filter(|pair| !pair.is_empty());
     pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")))

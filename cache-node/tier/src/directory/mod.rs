@@ -10,9 +10,7 @@
 //! | `sites` | reads and changes the cluster's sites |
 //! | `purge` | requests purges, and applies them on this node |
 //! | `invalidations` | purges what clients have written to |
-//! | `pins` | changes pins, and mirrors them on this node |
-//! | `saved_pins` | keeps that mirror on disk, and across the loss of the index |
-//! | `purged_pins` | spreads the purges of pins among nodes |
+//! | `pins` | changes pins, and mirrors them in this node's memory and on its disk |
 //! | `earlier_releases` | limits an object's labels to what all members can read |
 //! | `budget` | requests shares of origin budgets |
 //! | `homes` | calls a key's home, with failover |
@@ -48,8 +46,6 @@ mod leases;
 mod local_replica;
 mod pins;
 mod purge;
-mod purged_pins;
-mod saved_pins;
 mod seen_mark;
 mod session;
 mod sites;
@@ -231,7 +227,7 @@ impl Directory {
             home: tierless::HomeNode::new(),
             invalidations: PendingInvalidations::open(config.followed.sibling(invalidations::FILE)),
             seen_mark: seen_mark::SeenMark::open(config.followed.sibling(seen_mark::FILE)),
-            pins: pins::KnownPins::open(config.followed.sibling(saved_pins::FILE), position),
+            pins: pins::KnownPins::open(config.followed.sibling(pins::FILE), position),
             witness: witness::LocalWitness::new(&config),
             config,
             local,

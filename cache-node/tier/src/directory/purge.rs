@@ -55,7 +55,7 @@ impl Directory {
             }
             error
         })?;
-        Box::pin(self.spread_purge_marks(&reply.pins)).await?;
+        Box::pin(self.announce_purged_pins(&reply.pins)).await?;
         Ok(reply)
     }
 

@@ -12,7 +12,7 @@ use shoal_proto::{ObjectId, ObjectKey};
 use super::records::PinRecords;
 use super::{PinnedObject, key_prefix};
 
-/// The pinned answer to a request.
+/// The pinned response to a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PinnedMatch {
     /// The object of the newest complete pin.
@@ -98,26 +98,26 @@ impl PinMirror {
         self.removals
     }
 
-    /// Returns the answer that complete pins have for a lookup key.
-    pub fn find_answer(&self, lookup: &ObjectKey) -> Option<PinnedMatch> {
-        let answers = || self.find_answers(lookup);
-        let (newest, pinned) = answers().max_by_key(|(record, _)| record.began_position)?;
-        let is_open = answers().any(|(record, other)| record.is_open && other == pinned);
+    /// Returns the response that complete pins have for a lookup key.
+    pub fn find_pinned(&self, lookup: &ObjectKey) -> Option<PinnedMatch> {
+        let listed = || self.list_pinned(lookup);
+        let (newest, pinned) = listed().max_by_key(|(record, _)| record.began_position)?;
+        let is_open = listed().any(|(record, other)| record.is_open && other == pinned);
         let (guests, is_refused) = (self.guest_access(newest), self.is_refused(newest));
         Some(PinnedMatch { pinned: *pinned, is_open, guests, is_refused })
     }
 
     /// Returns the highest [`GuestAccess`] of the complete pins that have one of the lookup keys.
     pub fn find_guest_access(&self, lookups: &[ObjectKey]) -> GuestAccess {
-        let answers = lookups.iter().flat_map(|lookup| self.find_answers(lookup));
-        answers.map(|(record, _)| self.guest_access(record)).max().unwrap_or(GuestAccess::Never)
+        let listed = lookups.iter().flat_map(|lookup| self.list_pinned(lookup));
+        listed.map(|(record, _)| self.guest_access(record)).max().unwrap_or(GuestAccess::Never)
     }
 
-    /// Notes whether the origin refuses guests, for the pins that have one of the lookup keys.
+    /// Records whether the origin refuses guests, for the pins that have one of the lookup keys.
     pub(crate) fn note_guests(&mut self, lookups: &[ObjectKey], is_refused: bool) {
         let changed: Vec<_> = lookups
             .iter()
-            .flat_map(|lookup| self.find_answers(lookup))
+            .flat_map(|lookup| self.list_pinned(lookup))
             .filter(|(record, _)| self.is_refused(record) != is_refused)
             .map(|(record, _)| (record.serial, is_refused))
             .collect();
@@ -137,7 +137,7 @@ impl PinMirror {
     }
 
     /// Returns the entries of complete pins that have this lookup key.
-    fn find_answers<'a>(
+    fn list_pinned<'a>(
         &'a self,
         lookup: &'a ObjectKey,
     ) -> impl Iterator<Item = (&'a PinRecord, &'a PinnedObject)> {

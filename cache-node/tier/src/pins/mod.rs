@@ -1,4 +1,5 @@
-//! PURE. Pins: lists of stored objects of which the cluster keeps a number of copies.
+//! PURE. Pins: lists of stored objects of which the cluster keeps a number of copies. The header of
+//! `cache-node/src/pins/mod.rs` describes the whole life of a pin.
 //!
 //! | file | purpose |
 //! |---|---|
@@ -34,7 +35,7 @@ const ENTRY_BYTES: usize = 3 * HASH_BYTES + 8;
 /// One object of a pin. The object under `key` never changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct PinnedObject {
-    /// The key by which the read path searches: that of a request for its answer, that of the
+    /// The key by which the read path searches: that of a request for its pinned response, that of the
     /// repository for an image's manifest, and otherwise `key`.
     pub lookup: ObjectKey,
     /// The key under which nodes store the object.

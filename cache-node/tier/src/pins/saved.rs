@@ -21,9 +21,9 @@ pub struct MirroredPin {
     pub pages: Vec<Vec<PinnedObject>>,
 }
 
-/// What a node does with the pins of an earlier history.
+/// What a node does with the pins of an index that was lost or recovered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum InheritanceStep {
+pub enum PinRestoreStep {
     /// The node adds the pins to the index.
     Restore,
     /// The node waits for a peer with a newer mirror.
@@ -33,20 +33,20 @@ pub enum InheritanceStep {
 }
 
 /// Decides from the reports of other nodes.
-pub fn decide_inheritance(
+pub fn decide_restore_step(
     me: NodeId,
     own: PinsVersion,
     others: &[(NodeId, PinInheritance)],
-) -> InheritanceStep {
-    let mut step = InheritanceStep::Restore;
+) -> PinRestoreStep {
+    let mut step = PinRestoreStep::Restore;
     for (node, other) in others {
         let version = other.version.unwrap_or_default();
         let is_newer = (version.changed_ms, *node) > (own.changed_ms, me);
         if other.is_settled && (is_newer || version.digest == own.digest) {
-            return InheritanceStep::Adopt;
+            return PinRestoreStep::Adopt;
         }
         if is_newer {
-            step = InheritanceStep::Wait;
+            step = PinRestoreStep::Wait;
         }
     }
     step
@@ -89,7 +89,7 @@ pub fn count_pins(file: &[u8]) -> Option<usize> {
 }
 
 impl PinMirror {
-    /// Identifies the complete pins and their marks; 0 without such pins.
+    /// Identifies the complete pins and their flags; 0 without such pins.
     pub(crate) fn digest(&self) -> u64 {
         let hash = |record: &PinRecord| {
             hash_pair(
@@ -143,7 +143,7 @@ mod tests {
         let mut file = encode_file(SavedPins::default(), mirror.list_complete());
         let (read, _) = decode_file(&file).unwrap();
         assert_eq!((read.list_pages(1), read.objects(2)), (mirror.list_pages(1), &[][..]));
-        assert_eq!(read.find_answer(&pinned(1).key).unwrap().guests, GuestAccess::Withdrawn);
+        assert_eq!(read.find_pinned(&pinned(1).key).unwrap().guests, GuestAccess::Withdrawn);
         assert!(read.digest() == mirror.digest() && read.digest() != before);
         assert!(!read.is_unpinned(&pinned(9).key, pinned(9).object), "the index may have more");
         assert_eq!(read.unreported_refusals.get(&1), Some(&true), "it is reported after a restart");
@@ -153,7 +153,7 @@ mod tests {
 
     #[test]
     fn the_newest_mirror_is_restored_once() {
-        use InheritanceStep::{Adopt, Restore, Wait};
+        use PinRestoreStep::{Adopt, Restore, Wait};
         let own = PinsVersion { digest: 1, changed_ms: 20 };
         for (digest, changed_ms, is_settled, expected) in [
             (2, 10, false, Restore),
@@ -165,7 +165,7 @@ mod tests {
         ] {
             let version = Some(PinsVersion { digest, changed_ms });
             let other = (NodeId(2), PinInheritance { version, is_settled });
-            assert_eq!(decide_inheritance(NodeId(1), own, &[other]), expected, "{other:?}");
+            assert_eq!(decide_restore_step(NodeId(1), own, &[other]), expected, "{other:?}");
         }
     }
 }

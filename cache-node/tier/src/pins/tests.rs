@@ -128,14 +128,14 @@ fn newest_complete_pin_answers_and_openness_stays_with_its_version() {
     let phase = PinPhase::Complete.into();
     let complete = PinRecord { phase, copies: 1, ..PinRecord::default() };
     let mut mirror = PinMirror::default();
-    let answer = |mirror: &PinMirror| mirror.find_answer(&lookup).map(|it| (it.pinned, it.is_open));
+    let answer = |mirror: &PinMirror| mirror.find_pinned(&lookup).map(|it| (it.pinned, it.is_open));
     mirror_pin(&mut mirror, PinRecord { serial: 1, is_open: true, ..complete.clone() }, &[old]);
     mirror_pin(&mut mirror, PinRecord { serial: 2, copies: 3, ..Default::default() }, &[old, new]);
     assert_eq!(answer(&mirror), Some((old, true)), "the second pin is still being built");
     assert_eq!(mirror.find_demand(&old.key, old.object).unwrap().copies, 3);
     mirror_pin(&mut mirror, PinRecord { serial: 3, ..complete }, &[new]);
     assert_eq!(answer(&mirror), Some((new, false)));
-    assert_eq!(mirror.find_answer(&old.key), None, "a snapshot's own key answers nothing");
+    assert_eq!(mirror.find_pinned(&old.key), None, "a snapshot's own key answers nothing");
 }
 
 #[test]
@@ -146,7 +146,7 @@ fn refusal_closes_a_public_pin_at_once_and_nothing_opens_a_private_one() {
         mirror_pin(&mut mirror, record, &[pinned(serial)]);
     }
     let keys = [1, 2, 3].map(|number| pinned(number).key);
-    let access = |mirror: &PinMirror| keys.map(|key| mirror.find_answer(&key).unwrap().guests);
+    let access = |mirror: &PinMirror| keys.map(|key| mirror.find_pinned(&key).unwrap().guests);
     mirror.note_guests(&keys[..2], true);
     assert_eq!(access(&mirror), [GuestAccess::Withdrawn, GuestAccess::Never, GuestAccess::Allowed]);
     mirror.note_guests(&keys, false);

@@ -1,7 +1,7 @@
 //! PURE. Decides whether a client may get a stored response. `decide_audience` has made the other
 //! decision about the audience, when the response was stored.
 //!
-//! Invariant: a client gets a pin's answer only if the pin is open, if the site's rules open it to
+//! Invariant: a client gets a pinned response only if the pin is open, if the site's rules open it to
 //! everybody, or if the site accepts the client's earlier permission for that content or its repository.
 
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use shoal_http::caching::audience::is_error_for_guests;
 use shoal_http::caching::serve::is_for_outages;
 use shoal_http::config::rules::CachingRules;
 use shoal_http::message::hop;
-use shoal_http::rights::pinned::{OriginLapse, may_everybody_read};
+use shoal_http::pins::responses::{OriginLapse, may_everybody_read};
 use shoal_http::rights::{AccessDecision, ContentLocator, Permission, PermissionBasis, may_serve};
 use shoal_http::site::Site;
 use shoal_http::upstream::RequestPolicy;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use http::header::RANGE;
-use shoal_http::rights::pinned::OriginLapse;
+use shoal_http::pins::responses::OriginLapse;
 
 use super::fallbacks::FALLBACKS;
 use crate::clock;

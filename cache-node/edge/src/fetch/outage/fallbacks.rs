@@ -11,11 +11,11 @@ use http::StatusCode;
 use http::header::ACCEPT_ENCODING;
 use shoal_http::caching::serve;
 use shoal_http::message::resume::is_transient;
+use shoal_http::pins::metadata::is_missing_entry;
+use shoal_http::pins::responses::OriginLapse;
 use shoal_http::rights::PermissionBasis;
-use shoal_http::rights::pinned::OriginLapse;
 use shoal_http::rights::public::outage_period_ms;
-use shoal_http::upstream::hub_pins::find_equivalent;
-use shoal_http::upstream::pinned::is_missing_entry;
+use shoal_http::upstream::hub_api::find_equivalent;
 use shoal_http::upstream::spellings;
 use shoal_proto::Header;
 
@@ -200,7 +200,7 @@ impl Fetcher {
             }
             if let Some(document) = self.inner.find_earlier_document(request) {
                 // Purges do not cover remembered documents, so require that the pin is still readable.
-                on_heap(|| self.read_pinned_subject(request)).await?;
+                on_heap(|| self.read_pinned_by_route(request)).await?;
                 return self.read_record(request, &document).await;
             }
             let permission = self.inner.find_earlier_permission(request)?;

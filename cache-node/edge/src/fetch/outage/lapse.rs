@@ -1,7 +1,7 @@
 //! Classifies the result of a request's attempt.
 
 use http::StatusCode;
-use shoal_http::rights::pinned::OriginLapse;
+use shoal_http::pins::responses::OriginLapse;
 
 use crate::fetch::request::types::{FetchError, Lookup, Result, StaleReason};
 use crate::fetch::response::fetched::Fetched;

@@ -27,7 +27,7 @@ impl Fetcher {
         if !is_copied
             || request.method != Method::GET
             || object.head.header("content-encoding").is_some()
-            || self.inner.find_answer(request).is_none()
+            || self.inner.find_pinned(request).is_none()
         {
             return Ok(Fetched::Object(object));
         }

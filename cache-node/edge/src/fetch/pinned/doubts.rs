@@ -3,13 +3,14 @@
 //!
 //! Invariants: a doubt does not affect the fallbacks for a failure. A client with an invalid token
 //! cannot keep a repository in doubt, since a probe that refutes one doubt also overrides the next ones.
+//! Such a token can make clients wait for a slow origin for up to a minute.
 
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use shoal_http::keys::key::object_key;
-use shoal_http::rights::pinned::OriginLapse;
+use shoal_http::pins::responses::OriginLapse;
 use shoal_proto::ObjectKey;
 
 use crate::clock;

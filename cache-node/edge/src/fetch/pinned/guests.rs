@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http::StatusCode;
 use shoal_http::message::hop::HeaderLookup;
-use shoal_http::rights::pinned::{self, AnswerMark};
+use shoal_http::pins::responses::{self, PinHeader};
 use shoal_http::rights::{AccessDecision, PermissionBasis, may_serve};
 use shoal_proto::{ObjectHead, ObjectKey};
 
@@ -34,8 +34,8 @@ impl FetcherState {
     pub(crate) fn repository_key(&self, request: &FetchRequest) -> Option<ObjectKey> {
         let BaseRequest { site, policy, client_authority, target, .. } = &*request.base;
         let key = &request.key;
-        let tags = pinned::tags_target(policy, target).filter(|_| site.origin_authorizes())?;
-        Some(pinned::lookup_key(&self.secret, site, policy, key, client_authority, &tags))
+        let tags = responses::tags_target(policy, target).filter(|_| site.origin_authorizes())?;
+        Some(responses::lookup_key(&self.secret, site, policy, key, client_authority, &tags))
     }
 
     /// The keys of the pins that a refusal of this request affects, starting with the request's own key.
@@ -47,8 +47,8 @@ impl FetcherState {
     pub(crate) fn find_guest_access(&self, request: &FetchRequest) -> GuestAccess {
         if !request.site.origin_authorizes() {
             // A refusal of the site's own secret says nothing about guests.
-            return match self.find_answer(request) {
-                Some(answer) if answer.is_refused => GuestAccess::Withdrawn,
+            return match self.find_pinned(request) {
+                Some(listed) if listed.is_refused => GuestAccess::Withdrawn,
                 Some(_) if !request.uses_open_secret(&request.target) => GuestAccess::Allowed,
                 _ => GuestAccess::Never,
             };
@@ -94,16 +94,16 @@ impl FetcherState {
         self: &Arc<Self>,
         request: &FetchRequest,
     ) -> Option<ObjectHead> {
-        let answer = self.find_answer(request).filter(|it| it.guests == GuestAccess::Allowed)?;
-        let read = FetchRequest { key: answer.pinned.key, range: None, ..request.clone() };
-        let found = self.find_pinned_object(&read, answer.pinned.object).await?;
-        AnswerMark::split(found.head()).map(|(_, head)| head)
+        let listed = self.find_pinned(request).filter(|it| it.guests == GuestAccess::Allowed)?;
+        let read = FetchRequest { key: listed.pinned.key, range: None, ..request.clone() };
+        let found = self.find_pinned_object(&read, listed.pinned.object).await?;
+        PinHeader::split(found.head()).map(|(_, head)| head)
     }
 
     /// Whether the request is for a registry that lists the repository's tags for a guest; `None`
     /// if the registry cannot decide.
     pub(crate) async fn shows_repository(&self, request: &FetchRequest) -> Option<bool> {
-        let Some(tags) = pinned::tags_target(&request.policy, &request.target) else {
+        let Some(tags) = responses::tags_target(&request.policy, &request.target) else {
             return Some(false);
         };
         let response = self.get_as_guest(&request.for_guest(&tags)).await.ok()?;

@@ -1,18 +1,18 @@
-//! Pinned content on the read path. [`shoal_http::rights::pinned`] describes the *answers* that
-//! pins consist of; the node's keeper decides which nodes protect them.
+//! Serves pinned content in place of the origin. The header of `cache-node/src/pins/mod.rs` describes
+//! the whole life of a pin.
 //!
 //! | module | purpose |
 //! |---|---|
 //! | `completion` | completes an ordinary copy from its pin |
-//! | `answers` | finds and reads the answer to a request |
-//! | `notes` | derives answers that no pin can list, such as the 404 of a missing file |
+//! | `responses` | finds and reads the pinned response to a request |
+//! | `metadata` | derives responses that no pin can list, such as the 404 of a missing file |
 //! | `doubts` | suspends public fallbacks while a slow origin's refusal is checked |
 //! | `guests` | what pins know about clients without credentials |
 //! | `transfer` | gets pinned objects from other nodes |
 
-pub(super) mod answers;
 mod completion;
 pub(super) mod doubts;
 pub(super) mod guests;
-mod notes;
+mod metadata;
+pub(super) mod responses;
 mod transfer;

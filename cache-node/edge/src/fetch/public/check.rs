@@ -323,7 +323,7 @@ impl PublicCheck {
         let limit_ms = request.site.ttl.stale_after_ms.filter(|_| request.site.origin_authorizes());
         if limit_ms.is_some_and(|it| took > Duration::from_millis(it))
             && let GuestResult::Refused(status) | GuestResult::Missing(status) = result
-            && (!known.list_revoked(*status).is_empty() || inner.find_answer(request).is_some())
+            && (!known.list_revoked(*status).is_empty() || inner.find_pinned(request).is_some())
         {
             let _ = self.doubt.set(inner.raise_doubt(request));
         }
@@ -374,7 +374,7 @@ impl PublicCheck {
             }
             GuestResult::Refused(status) => (status, refuses_scope(status)),
             GuestResult::Missing(status)
-                if known.all_urls.is_empty() && inner.find_answer(request).is_none() =>
+                if known.all_urls.is_empty() && inner.find_pinned(request).is_none() =>
             {
                 (status, false)
             }

@@ -10,7 +10,7 @@ use http::{HeaderMap, Method, StatusCode};
 use shoal_http::caching::parts;
 use shoal_http::caching::version::ContentVersion;
 use shoal_http::message::hop::{self, HeaderLookup};
-use shoal_http::rights::pinned::{OriginLapse, manifest_target};
+use shoal_http::pins::responses::{OriginLapse, manifest_target};
 use shoal_http::rights::public::{
     PublicRecord, RECORD_BYTES_MAX, is_recordable_document, outage_period_ms,
 };
@@ -24,8 +24,8 @@ use super::records::RequestArrival;
 use crate::directory::GuestAccess;
 use crate::fetch::Fetcher;
 use crate::fetch::heap::on_heap;
-use crate::fetch::pinned::answers::PinnedRoute;
 use crate::fetch::pinned::doubts::DOUBT_MAX;
+use crate::fetch::pinned::responses::PinnedRoute;
 use crate::fetch::request::types::{BaseRequest, BodyStream, FetchRequest, OriginResponse};
 use crate::fetch::response::fetched::{Fetched, FetchedObject};
 
@@ -85,7 +85,7 @@ impl Fetcher {
             // A client that comes back with a token must see a moved tag. But the token server of a
             // deleted public repository may issue none.
             _ if is_challenge => lapse.filter(|_| {
-                let answer = pinned.and_then(|pinned| self.inner.find_answer(&pinned));
+                let answer = pinned.and_then(|pinned| self.inner.find_pinned(&pinned));
                 answer.is_some_and(|answer| answer.guests == GuestAccess::Withdrawn)
             }),
             Some(GuestVerdict::Deleted) if lapse == Some(OriginLapse::Missing) => {
@@ -116,7 +116,7 @@ impl Fetcher {
     fn limit_check(&self, request: &FetchRequest, lapse: Option<OriginLapse>) -> Duration {
         let may_be_deleted = lapse == Some(OriginLapse::Missing)
             && request.policy.scope.is_some()
-            && self.inner.find_answer(request).is_some_and(|it| it.guests == GuestAccess::Allowed);
+            && self.inner.find_pinned(request).is_some_and(|it| it.guests == GuestAccess::Allowed);
         if may_be_deleted && self.inner.was_in_doubt(request) { DOUBT_MAX } else { CHECK_WAIT }
     }
 

@@ -22,7 +22,7 @@ use shoal_http::caching::serve;
 use shoal_http::rights::public::{PublicRecord, fresh_period_ms, outage_period_ms, record_key};
 use shoal_http::site::Site;
 use shoal_http::upstream;
-use shoal_http::upstream::hub_pins::find_equivalent;
+use shoal_http::upstream::hub_api::find_equivalent;
 use shoal_proto::manifest::chunk_size_for;
 use shoal_proto::{Freshness, ObjectHead, ObjectKey};
 

@@ -1,7 +1,8 @@
-//! Turns the response to a URL into the objects that a pin keeps.
+//! Turns the response to a URL into the objects that a pin keeps. The header of
+//! `cache-node/src/pins/mod.rs` describes the whole life of a pin.
 //!
 //! Invariants: only a complete `200` is captured, and only in the version that its name was expanded
-//! for. Purges of the URL, its prefixes and its tags cover the answer.
+//! for. Purges of the URL, its prefixes and its tags cover the pinned response.
 
 use std::sync::Arc;
 
@@ -12,36 +13,28 @@ use shoal_http::caching::directives::ResponseDirectives;
 use shoal_http::caching::{parts, vary};
 use shoal_http::keys::key::keys_of_all_versions;
 use shoal_http::keys::label;
-use shoal_http::keys::resolved_url::ResolvedUrl;
 use shoal_http::message::hop::{self, HeaderLookup};
 use shoal_http::message::{digest, resume};
 use shoal_http::names::{CallerLogin, NamedRequest, RequestRole, is_outdated_entry};
+use shoal_http::pins::responses::{self, PinHeader};
 use shoal_http::rewrite::follow::ContentSource;
-use shoal_http::rights::pinned::{self, AnswerMark};
 use shoal_http::site::Site;
-use shoal_http::upstream::hub_pins::{COMMIT_HEADER, read_commit};
-use shoal_proto::limits::LABELS_MAX;
+use shoal_http::upstream::hub_api::{COMMIT_HEADER, read_commit};
 use shoal_proto::manifest::chunk_size_for;
 use shoal_proto::{Freshness, Header, Labels, ObjectHead, ObjectId, ObjectKey};
 
-use super::pinned::guests::GuestProof;
 use crate::clock;
-use crate::directory::PinnedObject;
-use crate::fetch::flights::flight::wait_for_outcome;
-use crate::fetch::flights::job::FlightJob;
-use crate::fetch::heap::on_heap;
-use crate::fetch::request::grant::Authorization;
-use crate::fetch::request::guest::collect_body;
-use crate::fetch::request::types::{BaseRequest, BodyStream, FetchRequest, Lookup, OriginResponse};
-use crate::fetch::response::fetched::Fetched;
-use crate::fetch::sources::verify;
-use crate::fetch::{Fetcher, FetcherState};
-use crate::origin::CallerError;
-use crate::store::StoredObject;
+use crate::directory::{Directory, PinnedObject};
+use crate::fetch::{
+    BaseRequest, BodyStream, FetchRequest, Fetched, Fetcher, GuestProof, Lookup, NodeClient,
+    OriginResponse, collect_body, on_heap, verify_passed,
+};
+use crate::store::{Store, StoredObject};
+use crate::usage::NameRecords;
 
-/// The lifetime of an answer, in milliseconds: a century.
-const ANSWER_LIFETIME_MS: u64 = 100 * 365 * 24 * 3_600 * 1_000;
-/// Most attempts to store a body, or an answer that another pin stores at the same time.
+/// The lifetime of a pinned response, in milliseconds: a century.
+const PINNED_LIFETIME_MS: u64 = 100 * 365 * 24 * 3_600 * 1_000;
+/// Most attempts to store a body.
 const STORE_ATTEMPTS_MAX: u32 = 3;
 /// Longest manifest of a tag, or other document that is examined in memory, in bytes.
 const DOCUMENT_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -111,24 +104,40 @@ impl CapturedResponse {
     }
 }
 
-impl Fetcher {
-    /// The key by which pins list the answer to a URL.
-    pub fn derive_pin_lookup(&self, url: &ResolvedUrl) -> ObjectKey {
-        self.inner.lookup_key(&self.describe_named(url))
+/// Fetches responses, and stores them in the form that pins keep.
+pub struct PinCapturer {
+    client: NodeClient,
+    store: Arc<Store>,
+    directory: Arc<Directory>,
+    names: Arc<NameRecords>,
+    secret: [u8; 32],
+}
+
+impl PinCapturer {
+    /// Creates a capturer that uses this read path and its store.
+    pub fn new(fetcher: &Fetcher) -> Self {
+        let client = NodeClient::new(fetcher);
+        Self {
+            store: Arc::clone(&client.parts().store),
+            directory: Arc::clone(&client.parts().directory),
+            names: Arc::clone(fetcher.name_records()),
+            secret: client.parts().secret,
+            client,
+        }
     }
 
     /// Fetches one request of a name that was expanded for the digest or commit `resolved`.
     ///
     /// # Errors
     /// When the response is not a `200` that may be kept, or there is no room for it.
-    pub async fn capture_for_pin(
+    pub async fn capture(
         &self,
         named: &NamedRequest,
         resolved: Option<&str>,
         login: Option<&CallerLogin>,
     ) -> Result<CapturedRequest, String> {
         named.url.check_allowed().map_err(|error| error.to_string())?;
-        let fence_position = self.inner.directory.fence_position();
+        let fence_position = self.directory.fence_position();
         let url = named.source.as_deref().unwrap_or(&named.url);
         let fetched = self.fetch_for_pin(named, resolved, login).await?;
         let Some((request, mut response, body)) = fetched else {
@@ -140,12 +149,12 @@ impl Fetcher {
             true => GuestProof::SameDocument(response.buffer_body().await?),
         };
         let CapturedResponse { mut head, body: stream, is_document } = response;
-        self.inner.names.record_prefetch((&url.site, &url.authority, &url.target), &head);
-        let is_public = on_heap(|| self.inner.is_public(&request, &head, proof)).await?;
+        self.names.record_prefetch((&url.site, &url.authority, &url.target), &head);
+        let is_public = on_heap(|| self.client.is_public(&request, &head, proof)).await?;
         let request = if named.source.is_some() {
             // A tag does not have the lifetime of a digest.
             head.headers.retain(|it| !matches!(it.name.as_str(), "cache-control" | "expires"));
-            self.describe_named(&named.url)
+            self.client.describe_named(&named.url)
         } else {
             request
         };
@@ -154,45 +163,34 @@ impl Fetcher {
             if body.is_some() { Vec::new() } else { identify_body(&head, is_document)? };
         if let Some(target) = &named.branch_target {
             version.extend(target.as_bytes());
-            head.labels = merge_labels(self.inner.label_target(&request, target), &head.labels);
+            head.labels =
+                responses::merge_labels(self.label_target(&request, target), &head.labels);
         }
-        request.site.stamp_answer(&mut head.headers);
-        let headers = AnswerMark { body }.add_to(&request.site, head.headers, is_document);
-        let lookup = self.inner.lookup_key(&request);
+        request.site.stamp_pinned(&mut head.headers);
+        let headers = PinHeader { body }.add_to(&request.site, head.headers, is_document);
+        let lookup = self.client.lookup_key(&request);
+        let key = responses::response_key(&self.secret, &lookup, &version, &headers);
         let length = if body.is_some() { Some(0) } else { head.length };
-        let answer = ObjectHead {
-            key: pinned::answer_key(&self.inner.secret, &lookup, &version, &headers),
-            headers,
-            length,
-            chunk_size: chunk_size_for(length),
-            freshness: Freshness {
-                response_time_ms: clock::unix_ms(),
-                lifetime_ms: ANSWER_LIFETIME_MS,
-                ..Freshness::default()
-            },
-            fence_position,
-            ..head
-        };
-        let key = answer.key;
+        let pinned = make_lasting(ObjectHead { key, headers, length, fence_position, ..head });
         if body.is_none() {
             let url = (&*url.site, &*url.authority, &*url.target);
-            self.inner.names.record_snapshot(url, head.key, key);
+            self.names.record_snapshot(url, head.key, key);
         }
-        let notes = match named.notes.clone() {
-            Some(notes) => {
-                Some(on_heap(|| self.inner.store_notes(&request, &answer, notes)).await?)
+        let metadata = match named.metadata.clone() {
+            Some(metadata) => {
+                Some(on_heap(|| self.store_metadata(&request, &pinned, metadata)).await?)
             }
             None => None,
         };
-        let stored = on_heap(|| self.inner.store_answer(&request, answer, stream)).await?;
-        let answer = PinnedObject {
+        let stored = on_heap(|| self.client.store_pinned(&request, pinned, stream)).await?;
+        let pinned = PinnedObject {
             lookup,
             key,
             object: stored.object_id(),
             bytes: stored.manifest().length(),
         };
-        let body = body.map(|body| self.inner.list_body(&request, body));
-        let objects = std::iter::once(answer).chain(body).chain(notes).collect();
+        let body = body.map(|body| self.list_body(&request, body));
+        let objects = std::iter::once(pinned).chain(body).chain(metadata).collect();
         Ok(CapturedRequest { objects, is_public })
     }
 
@@ -208,9 +206,11 @@ impl Fetcher {
         let mut has_fallen_back = false;
         loop {
             let (sent, fetched) = if has_fallen_back {
-                self.retry_while_limited(|| self.send_without_fallback(url, login)).await?
+                self.client
+                    .retry_while_limited(|| self.client.send_without_fallback(url, login))
+                    .await?
             } else {
-                on_heap(|| self.send_named(url, login, Method::GET)).await?
+                on_heap(|| self.client.send_named(url, login, Method::GET)).await?
             };
             has_fallen_back |=
                 matches!(&fetched, Fetched::Object(it) if matches!(it.lookup, Lookup::Stale(_)));
@@ -224,7 +224,7 @@ impl Fetcher {
             // The site of `sent` may have the caller's credentials.
             let request = FetchRequest { authorization: None, ..sent }
                 .with_base(|base| base.site = Arc::clone(&url.site));
-            let mut response = self.inner.accept_response(&request, fetched)?;
+            let mut response = self.accept_response(&request, fetched)?;
             response.check_version(named, resolved).await?;
             match self.store_by_digest(&request, &mut response).await {
                 Ok(body) => return Ok(Some((request, response, body))),
@@ -233,20 +233,6 @@ impl Fetcher {
                 Err(error) => return Err(error),
             }
         }
-    }
-
-    /// Waits for an origin that authorises each client, even if it is late. A public record can answer
-    /// in its place with a manifest, but leaves no object that a pin could keep.
-    async fn send_without_fallback(
-        &self,
-        url: &ResolvedUrl,
-        login: Option<&CallerLogin>,
-    ) -> Result<(FetchRequest, Fetched), CallerError> {
-        let mut request = self.build_named_request(url, login, Method::GET).await?;
-        let authorization = Arc::new(Authorization::new(&self.inner, &request));
-        request.authorization = Some(Arc::clone(&authorization));
-        let fetched = on_heap(|| self.get_private(request.clone(), authorization)).await?;
-        Ok((request, fetched))
     }
 
     /// If the response is stored under its digest, reads its body, and returns the whole object.
@@ -258,7 +244,7 @@ impl Fetcher {
         let BaseRequest { site, policy, .. } = &*request.base;
         let locator = ContentSource::Linked.locator(policy, &response.head);
         let has_digest = policy.digest.is_some() || locator.is_some();
-        let key = request.with_locator(&self.inner.secret, locator).key;
+        let key = request.with_locator(&self.secret, locator).key;
         if response.is_document
             || !site.origin_authorizes()
             || !has_digest
@@ -267,28 +253,23 @@ impl Fetcher {
             return Ok(None);
         }
         let mut body = std::mem::replace(&mut response.body, Box::pin(stream::empty()));
-        let store = &self.inner.store;
+        let store = &self.store;
         // Reading a damaged object repairs it.
         if store.whole_length(&key).is_none() || store.is_damaged(&key) {
             while let Some(piece) = body.next().await {
                 piece.map_err(|error| error.to_string())?;
             }
         }
-        if let Some((live, _)) = self.inner.flights.growing(&key) {
-            // The sender exists as long as the object.
-            let _ = live.watch().wait_for(|progress| progress.end.is_some()).await;
-        }
+        self.client.wait_while_growing(&key).await;
         let is_whole =
             |it: &Arc<StoredObject>| it.is_whole() && parts::total(it.manifest().head()).is_none();
         let stored = match store.get(&key).await.filter(is_whole) {
-            Some(stored) => on_heap(|| self.inner.keep_on_disk(stored)).await,
+            Some(stored) => on_heap(|| self.client.keep_on_disk(stored)).await,
             None => None,
         };
         stored.map(Some).ok_or_else(|| "the node has no room for it; raise store.budget".to_owned())
     }
-}
 
-impl FetcherState {
     /// Checks that a response may be pinned.
     fn accept_response(
         &self,
@@ -307,7 +288,7 @@ impl FetcherState {
                         "the site may not store the response, so it cannot be pinned".to_owned()
                     );
                 }
-                let response = verify::verify_passed(site, policy, response);
+                let response = verify_passed(site, policy, response);
                 let head = ObjectHead {
                     key: request.key,
                     site: site.name().to_owned(),
@@ -343,83 +324,49 @@ impl FetcherState {
         label::add_site_aliases(labels, &self.secret, site, target, &urls)
     }
 
-    /// The entry of the object that has an answer's body, given its key, id and length.
+    /// The entry of the object that has a pinned response's body, given its key, id and length.
     fn list_body(&self, request: &FetchRequest, body: (ObjectKey, ObjectId, u64)) -> PinnedObject {
         let (key, object, bytes) = body;
         // List manifests under their repository, so that a refusal of any tag finds the
         // repository's pins.
         let is_manifest = request.target.contains("/manifests/");
-        let repository = self.repository_key(request).filter(|_| is_manifest);
+        let repository = self.client.repository_key(request).filter(|_| is_manifest);
         PinnedObject { lookup: repository.unwrap_or(key), key, object, bytes }
     }
 
-    /// Stores notes like an answer of their own, which every purge of their subject covers.
-    async fn store_notes(
-        self: &Arc<Self>,
+    /// Stores metadata as an object of its own, which every purge of the described URL covers.
+    async fn store_metadata(
+        &self,
         request: &FetchRequest,
-        subject: &ObjectHead,
-        notes: Bytes,
+        described: &ObjectHead,
+        metadata: Bytes,
     ) -> Result<PinnedObject, String> {
-        let lookup = pinned::notes_lookup_key(&self.secret, &self.lookup_key(request));
-        let headers = AnswerMark { body: None }.add_to(&request.site, Vec::new(), false);
-        let (key, bytes) =
-            (pinned::answer_key(&self.secret, &lookup, &notes, &headers), notes.len() as u64);
+        let lookup = responses::metadata_lookup_key(&self.secret, &self.client.lookup_key(request));
+        let headers = PinHeader { body: None }.add_to(&request.site, Vec::new(), false);
+        let (key, bytes) = (
+            responses::response_key(&self.secret, &lookup, &metadata, &headers),
+            metadata.len() as u64,
+        );
         let (length, chunk_size) = (Some(bytes), chunk_size_for(Some(bytes)));
-        let head = ObjectHead { key, headers, length, chunk_size, ..subject.clone() };
-        let stored = self.store_answer(request, head, Box::pin(stream::iter([Ok(notes)]))).await?;
+        let head = ObjectHead { key, headers, length, chunk_size, ..described.clone() };
+        let stored =
+            self.client.store_pinned(request, head, Box::pin(stream::iter([Ok(metadata)]))).await?;
         Ok(PinnedObject { lookup, key, object: stored.object_id(), bytes })
-    }
-
-    /// Stores and publishes an answer, unless this node has it already.
-    async fn store_answer(
-        self: &Arc<Self>,
-        request: &FetchRequest,
-        mut head: ObjectHead,
-        body: BodyStream,
-    ) -> Result<Arc<StoredObject>, String> {
-        let key = head.key;
-        if self.store.is_damaged(&key) {
-            self.store.remove(&key).await.map_err(|error| error.to_string())?;
-        }
-        for _ in 0..STORE_ATTEMPTS_MAX {
-            let stored = self.store.get(&key).await;
-            if let Some(stored) =
-                stored.filter(|it| it.is_whole() && self.is_current(it.manifest().head()))
-            {
-                return Ok(stored);
-            }
-            let (mut outcome, flight) = self.flights.join(key, true);
-            let Some(flight) = flight else {
-                wait_for_outcome(&mut outcome).await;
-                let _ = outcome.wait_for(|_| false).await;
-                continue;
-            };
-            let own = FetchRequest::new(
-                Arc::clone(&request.site),
-                Arc::default(),
-                key,
-                request.target.clone(),
-                request.client_authority.clone(),
-            );
-            let mut job = FlightJob::new(self, own, flight);
-            head.labels = self.directory.fit_labels(merge_labels(
-                self.build_labels(&job.request, &HeaderMap::new()),
-                &head.labels,
-            ));
-            let partial = self.store.begin(head).await.map_err(|error| {
-                format!("{error}; the called node's store needs room for twice the file")
-            })?;
-            on_heap(|| job.store_body(partial, body)).await;
-            let stored = self.store.get(&key).await.filter(|it| it.is_whole());
-            return stored
-                .ok_or_else(|| "the response broke off, was purged, or did not fit".to_owned());
-        }
-        Err("another request keeps storing the same response; try again".to_owned())
     }
 }
 
-/// Identifies the version of an answer's own body: by the strong entity-tag in its headers, or else
-/// by a random number.
+/// Gives the head of a pinned response its lifetime, and the chunk size for its length.
+fn make_lasting(head: ObjectHead) -> ObjectHead {
+    let freshness = Freshness {
+        response_time_ms: clock::unix_ms(),
+        lifetime_ms: PINNED_LIFETIME_MS,
+        ..Freshness::default()
+    };
+    ObjectHead { chunk_size: chunk_size_for(head.length), freshness, ..head }
+}
+
+/// Identifies the version of a pinned response's own body: by the strong entity-tag in its headers,
+/// or else by a random number.
 fn identify_body(head: &ObjectHead, is_document: bool) -> Result<Vec<u8>, String> {
     if !is_document && resume::strong_tag(head).is_some() {
         return Ok(head.key.as_bytes().to_vec());
@@ -433,16 +380,4 @@ fn is_document(site: &Site, response: &OriginResponse) -> bool {
     site.origin_authorizes()
         && response.headers.is_json()
         && !ResponseDirectives::from_headers(&response.headers, &site.rules).no_store
-}
-
-/// Adds the labels of the captured response, which include its tags.
-fn merge_labels(mut labels: Labels, response: &Labels) -> Labels {
-    for label in &response.hashes {
-        if !labels.hashes.contains(label) {
-            labels.hashes.push(*label);
-        }
-    }
-    labels.every_tag |= response.every_tag || labels.hashes.len() > LABELS_MAX;
-    labels.hashes.truncate(LABELS_MAX);
-    labels
 }

@@ -1,8 +1,8 @@
 //! Keeps the mirror of the pins in a file, with the addresses of the caching nodes. A node then
 //! serves pins when it starts without a tier, and pins outlive their index.
 //!
-//! Invariant: a mirror with pins follows the index of another history only after
-//! [`Directory::settle_inheritance`]. Until then it stays as it is, and the node releases nothing.
+//! Invariant: a mirror with pins follows a new or recovered index only after
+//! [`Directory::finish_restore`]. Until then it stays as it is, and the node releases nothing.
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use shoal_proto::RpcError;
 use shoal_proto::wire::v1::{self, PinHistory, PinInheritance, PinsVersion, SavedPins};
 
-use super::Directory;
+use crate::directory::Directory;
 use crate::membership::Member;
 use crate::pins::history;
 use crate::pins::mirror::PinMirror;
@@ -20,11 +20,11 @@ use crate::pins::saved::{decode_file, encode_file};
 use crate::{clock, files, tasks};
 
 /// The file in the data directory.
-pub(super) const FILE: &str = "pins";
+pub(in crate::directory) const FILE: &str = "pins";
 
 /// The file of the mirror.
 #[derive(Debug, Default)]
-pub(super) struct PinsFile {
+pub(in crate::directory) struct PinsFile {
     /// `None` if the node has no data directory.
     path: Option<PathBuf>,
     /// The current fields, without records and pages.
@@ -35,7 +35,7 @@ pub(super) struct PinsFile {
 
 impl PinsFile {
     /// Reads the file. If it is missing or invalid, the mirror is empty until a super-node answers.
-    pub(super) fn open(path: Option<PathBuf>) -> (PinMirror, Self) {
+    pub(in crate::directory) fn open(path: Option<PathBuf>) -> (PinMirror, Self) {
         let read = path.as_ref().and_then(|path| {
             let file = std::fs::read(path);
             let is_missing = file.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound);
@@ -78,7 +78,7 @@ impl Directory {
     }
 
     /// The caching nodes of the view; before the first view, those of the file.
-    pub(super) fn list_known_nodes(&self) -> Vec<Member> {
+    pub(in crate::directory) fn list_known_nodes(&self) -> Vec<Member> {
         let members = self.view().members;
         if !members.is_empty() {
             return members.iter().filter(|member| member.caches()).cloned().collect();
@@ -99,8 +99,8 @@ impl Directory {
         *version
     }
 
-    /// The pins that this node had from an earlier history than that of its tier, if any.
-    pub fn find_inheritance(&self) -> Option<PinInheritance> {
+    /// The pins that this node had from an index that was lost or recovered, if any.
+    pub fn find_restore_state(&self) -> Option<PinInheritance> {
         let followed = self.config.followed.get().map(history)?;
         let (known, inherited) = {
             let fields = self.pins.file.fields.lock();
@@ -114,7 +114,7 @@ impl Directory {
     }
 
     /// Lets the mirror follow the current index, which has received its pins or newer ones.
-    pub async fn settle_inheritance(&self) {
+    pub async fn finish_restore(&self) {
         let mut cursor = self.pins.cursor.lock().await;
         *cursor = (0, 0);
         // Purges of the new index have preceded the restored pins, and cover them nevertheless.
@@ -123,7 +123,10 @@ impl Directory {
     }
 
     /// Checks that the mirror may follow an index that has reported its history.
-    pub(super) fn enter_history(&self, reported: Option<PinHistory>) -> Result<(), RpcError> {
+    pub(in crate::directory) fn enter_history(
+        &self,
+        reported: Option<PinHistory>,
+    ) -> Result<(), RpcError> {
         let followed = self.config.followed.get().map(history);
         if followed.is_some() && reported.is_some_and(|it| Some(it) != followed) {
             return Err(RpcError::retry("this node has not joined the super-nodes yet"));

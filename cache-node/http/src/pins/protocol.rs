@@ -1,29 +1,27 @@
-//! PURE. The trait by which a kind of upstream supports pins. [`super::pinned`] explains the terms.
+//! PURE. The trait by which a kind of upstream supports pins. [`super::metadata`] explains the terms.
 
 use http::StatusCode;
 
 use crate::message::hop::HeaderLookup;
-
-/// The header in which a hub names the commit of a response.
-pub const COMMIT_HEADER: &str = "x-repo-commit";
+use crate::upstream::hub_api::COMMIT_HEADER;
 
 /// The rules for pins of one kind of upstream.
 pub(super) trait PinProtocol: Sync {
-    /// See [`super::pinned::split_branch`].
+    /// See [`super::metadata::split_branch`].
     fn split_branch(&self, _target: &str) -> Option<BranchTarget> {
         None
     }
 
-    /// See [`super::pinned::is_missing_entry`].
+    /// See [`super::metadata::is_missing_entry`].
     fn is_missing_entry(&self, _response: &dyn HeaderLookup) -> bool {
         false
     }
 
-    /// See [`super::pinned::find_subject`].
-    fn find_subject(&self, target: &str) -> Option<String>;
+    /// See [`super::metadata::find_described_target`].
+    fn find_described_target(&self, target: &str) -> Option<String>;
 
-    /// See [`super::pinned::answer_from_notes`].
-    fn answer_from_notes(&self, target: &str, notes: &[u8]) -> Option<NotedResponse>;
+    /// See [`super::metadata::derive_response`].
+    fn derive_response(&self, target: &str, metadata: &[u8]) -> Option<DerivedResponse>;
 }
 
 /// A target that names a branch, while pins know its content by the commit.
@@ -43,9 +41,9 @@ impl BranchTarget {
     }
 }
 
-/// A response that is derived from notes.
+/// A response that is derived from metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NotedResponse {
+pub struct DerivedResponse {
     /// Its status.
     pub status: StatusCode,
     /// Its headers.
@@ -54,7 +52,7 @@ pub struct NotedResponse {
     pub body: Vec<u8>,
 }
 
-impl NotedResponse {
+impl DerivedResponse {
     pub(super) fn new(status: StatusCode, content_type: &str, body: impl Into<Vec<u8>>) -> Self {
         let headers = [("content-type", content_type), ("cache-control", "no-store")];
         let headers = headers.map(|(name, value)| (name, value.to_owned())).into();

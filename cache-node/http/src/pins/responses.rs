@@ -1,35 +1,36 @@
-//! PURE. The *answers* of pins: the stored response of a pinned URL, and who may get that response
-//! while the origin fails.
+//! PURE. A *pinned response* is what a pin stores for one URL. This module defines its keys, its stored
+//! form, and who may get it while the origin fails.
 //!
-//! The index has one version per key, so a URL's own key cannot keep a pinned version. An answer is
-//! therefore a whole, immutable object under a key of its own. Content that is stored under its
-//! digest never changes, so its answer has no body and only refers to that object.
+//! The index has one version per key, so a URL's own key cannot keep a pinned version. A pinned response
+//! is therefore a whole, immutable object under a key of its own. Content that is stored under its
+//! digest never changes, so its pinned response has no body and only refers to that object.
 //!
-//! Invariants: an answer has only headers that all readers may get. Its mark never reaches a client,
-//! and an origin cannot set it. Unless a pin is open, it keeps content for longer than the site would,
-//! but allows no additional readers: see [`may_everybody_read`].
+//! Invariants: a pinned response has only headers that all readers may get. Its internal header never
+//! reaches a client, and an origin cannot set it. Unless a pin is open, it keeps content for longer than
+//! the site would, but allows no additional readers: see [`may_everybody_read`].
 
 use http::header::ACCEPT_ENCODING;
 use http::{HeaderMap, StatusCode};
-use shoal_proto::{Header, ObjectHead, ObjectId, ObjectKey};
+use shoal_proto::limits::LABELS_MAX;
+use shoal_proto::{Header, Labels, ObjectHead, ObjectId, ObjectKey};
 
-use super::headers::is_stored;
 use crate::caching::vary;
 use crate::config::access::OutagePolicy;
 use crate::hash::{add_part, to_key};
 use crate::message::resume::is_transient;
+use crate::rights::headers::is_stored;
 use crate::site::Site;
 use crate::upstream::RequestPolicy;
 use crate::uri::target;
 
-/// The stored header that contains an [`AnswerMark`].
-const MARK_HEADER: &str = "shoal-pinned";
-/// The mark of an answer that contains its body.
+/// The stored header that contains a [`PinHeader`].
+const PIN_HEADER: &str = "shoal-pinned";
+/// Its value for a pinned response that contains its body.
 const OWN_BODY: &str = "own";
 /// Headers that differ between two responses with the same content.
 const VOLATILE_HEADERS: [&str; 3] = ["age", "date", "expires"];
 
-/// The key by which pins list the answer to a request whose cache key is `key`.
+/// The key by which pins list the response to a request whose cache key is `key`.
 pub fn lookup_key(
     secret: &[u8; 32],
     site: &Site,
@@ -44,7 +45,7 @@ pub fn lookup_key(
         return to_key(hasher.update(&[0]).update(key.as_bytes()));
     }
     // All repositories share the cache key of a blob, and clients select one registry in several ways.
-    // Two requests share an answer exactly if the registry receives the same request for both.
+    // Two requests share a pinned response exactly if the registry receives the same request for both.
     hasher.update(&[1]);
     let (origin, host, sent) =
         (site.origin(), site.host_in_keys(authority), site.sent_target(target));
@@ -54,17 +55,19 @@ pub fn lookup_key(
     to_key(&hasher)
 }
 
-/// The key by which pins list the [notes](crate::upstream::pinned) whose subject has this lookup key.
-/// No request maps to this key, so notes are never mistaken for content that the origin has deleted.
-pub fn notes_lookup_key(secret: &[u8; 32], subject: &ObjectKey) -> ObjectKey {
+/// The key by which pins list the [metadata](crate::pins::metadata) of the URL with this lookup key.
+/// No request maps to this key, so metadata is never mistaken for content that the origin has deleted.
+pub fn metadata_lookup_key(secret: &[u8; 32], described: &ObjectKey) -> ObjectKey {
     to_key(
-        blake3::Hasher::new_keyed(secret).update(b"shoal pin notes v1").update(subject.as_bytes()),
+        blake3::Hasher::new_keyed(secret)
+            .update(b"shoal pin notes v1")
+            .update(described.as_bytes()),
     )
 }
 
-/// The key of an answer. Pins share it if `version`, which identifies the body, and the headers are
-/// equal.
-pub fn answer_key(
+/// The key of a pinned response. Pins share it if `version`, which identifies the body, and the
+/// headers are equal.
+pub fn response_key(
     secret: &[u8; 32],
     lookup: &ObjectKey,
     version: &[u8],
@@ -80,18 +83,18 @@ pub fn answer_key(
     to_key(&hasher)
 }
 
-/// What an answer records besides the response.
+/// The internal header of a pinned response, which says where its body is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct AnswerMark {
-    /// The object that has the body, and its length, if the answer itself does not.
+pub struct PinHeader {
+    /// The object that has the body, and its length, if the pinned response itself does not.
     pub body: Option<(ObjectKey, ObjectId, u64)>,
 }
 
-impl AnswerMark {
-    /// The headers of the answer to a response. A document keeps its links to further pages.
+impl PinHeader {
+    /// The headers that a pin stores for a response. A document keeps its links to further pages.
     pub fn add_to(self, site: &Site, mut headers: Vec<Header>, is_document: bool) -> Vec<Header> {
         headers.retain(|header| match header.name.as_str() {
-            MARK_HEADER | "set-cookie" | "content-length" => false,
+            PIN_HEADER | "set-cookie" | "content-length" => false,
             _ if !site.origin_authorizes() => true,
             "content-disposition" => false,
             "link" => is_document,
@@ -99,14 +102,14 @@ impl AnswerMark {
         });
         let body = self.body.map(|(key, object, length)| format!("{key} {object} {length}"));
         let value = body.unwrap_or_else(|| OWN_BODY.to_owned());
-        headers.push(Header { name: MARK_HEADER.to_owned(), value: value.into() });
+        headers.push(Header { name: PIN_HEADER.to_owned(), value: value.into() });
         headers
     }
 
-    /// Splits the head of an answer into its mark and the head that clients get; `None` if it is
-    /// not an answer.
-    pub fn split(answer: &ObjectHead) -> Option<(Self, ObjectHead)> {
-        let words: Vec<_> = str::from_utf8(answer.header(MARK_HEADER)?).ok()?.split(' ').collect();
+    /// Splits the head of a pinned response into this header and the head that clients get; `None`
+    /// if it is not a pinned response.
+    pub fn split(pinned: &ObjectHead) -> Option<(Self, ObjectHead)> {
+        let words: Vec<_> = str::from_utf8(pinned.header(PIN_HEADER)?).ok()?.split(' ').collect();
         let body = match words[..] {
             [OWN_BODY] => None,
             [key, object, length] => {
@@ -114,29 +117,42 @@ impl AnswerMark {
             }
             _ => return None,
         };
-        let mut head = answer.clone();
-        head.headers.retain(|header| header.name != MARK_HEADER);
+        let mut head = pinned.clone();
+        head.headers.retain(|header| header.name != PIN_HEADER);
         head.length = body.map(|(_, _, length)| length).or(head.length);
-        // Downstream caches must not mistake the answer for a current response.
+        // Downstream caches must not mistake the pinned response for a current response.
         head.freshness.lifetime_ms = 0;
         Some((Self { body }, head))
     }
 }
 
-/// Whether an answer is the variant for a request. Answers are not encoded, which suits every
-/// client. The clients of registries and model hubs accept the representation that a pin requests.
+/// Whether a pinned response is the variant for a request. Pinned responses are not encoded, which
+/// suits every client. The clients of registries and model hubs accept the representation that a
+/// pin requests.
 pub fn selects(
     secret: &[u8; 32],
     policy: &RequestPolicy,
-    answer: &ObjectHead,
+    pinned: &ObjectHead,
     request: &HeaderMap,
 ) -> bool {
     let mut request = request.clone();
     request.remove(ACCEPT_ENCODING);
-    policy.scope.is_some() || policy.adapter.is_some() || vary::selects(answer, secret, &request)
+    policy.scope.is_some() || policy.adapter.is_some() || vary::selects(pinned, secret, &request)
 }
 
-/// Why the origin's response may be replaced by a pinned answer.
+/// Adds the labels of the captured response, which include its tags.
+pub fn merge_labels(mut labels: Labels, response: &Labels) -> Labels {
+    for label in &response.hashes {
+        if !labels.hashes.contains(label) {
+            labels.hashes.push(*label);
+        }
+    }
+    labels.every_tag |= response.every_tag || labels.hashes.len() > LABELS_MAX;
+    labels.hashes.truncate(LABELS_MAX);
+    labels
+}
+
+/// Why the origin's response may be replaced by a pinned response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OriginLapse {
     /// The origin fails.
@@ -167,8 +183,9 @@ impl OriginLapse {
     }
 }
 
-/// Whether the site's rules let every client read an answer. `is_public`: the origin showed the content
-/// to clients without credentials when it was pinned, and has not refused such a client since.
+/// Whether the site's rules let every client read a pinned response. `is_public`: the origin showed
+/// the content to clients without credentials when it was pinned, and has not refused such a client
+/// since.
 pub fn may_everybody_read(site: &Site, lapse: OriginLapse, is_public: bool) -> bool {
     match lapse {
         OriginLapse::Refused => false,
@@ -203,7 +220,7 @@ pub fn manifest_target(target: &str) -> Option<String> {
 mod tests {
     use std::sync::Arc;
 
-    use shoal_proto::{Freshness, Labels};
+    use shoal_proto::Freshness;
 
     use super::*;
     use crate::headers_tests::headers;
@@ -242,8 +259,8 @@ mod tests {
         let sent =
             "etag: \"1\" | set-cookie: a=1 | x-account: ann | link: </ann> | shoal-pinned: own";
         let key = ObjectKey::new([1; 32]);
-        let mark = AnswerMark { body: Some((key, ObjectId::new([2; 32]), 9)) };
-        let answer = ObjectHead {
+        let mark = PinHeader { body: Some((key, ObjectId::new([2; 32]), 9)) };
+        let pinned = ObjectHead {
             key,
             site: "a".to_owned(),
             status: 200,
@@ -254,7 +271,7 @@ mod tests {
             fence_position: 0,
             labels: Labels::default(),
         };
-        let (read, head) = AnswerMark::split(&answer).unwrap();
+        let (read, head) = PinHeader::split(&pinned).unwrap();
         assert_eq!((read, head.length), (mark, Some(9)));
         assert_eq!(head.headers, hop::to_stored(&headers("etag: \"1\"")));
     }

@@ -3,6 +3,11 @@
 //! An update reads the records that have changed since the last one. The index keeps no trace of a
 //! removed pin: if the fingerprints differ afterwards, the update also reads the list of all
 //! serials, and as a last resort all records.
+//!
+//! `file` keeps the mirror on disk, and `purges` tells peers of purged pins.
+
+mod file;
+mod purges;
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -15,8 +20,9 @@ use shoal_proto::limits::{
 use shoal_proto::wire::v1;
 use shoal_proto::{ObjectHead, ObjectId, ObjectKey, RpcError};
 
+pub(super) use self::file::FILE;
+use self::file::PinsFile;
 use super::homes::{Deadline, SuperNodeClient};
-use super::saved_pins::PinsFile;
 use super::{Directory, FenceTable};
 use crate::membership::Member;
 use crate::ms;
@@ -41,18 +47,18 @@ pub(super) struct KnownPins {
     pub(super) cursor: tokio::sync::Mutex<(u64, u64)>,
     /// The positions of the purges that removed protected objects, until their pins are marked.
     pub(super) purged: Mutex<HashMap<ObjectKey, u64>>,
-    /// The mirror has the marks of all purges up to this position.
+    /// The mirror reflects all purges up to this position.
     checked_position: AtomicU64,
     /// Fences that other nodes have reported since the session lease expired. The list may have gaps,
     /// so it does not advance this node's position.
     missed_fences: RwLock<FenceTable>,
-    /// The mirror's digest when its marks were last spread. Locked meanwhile.
-    pub(super) spread_digest: tokio::sync::Mutex<u64>,
+    /// The mirror's digest when peers were last told of purged pins. Locked meanwhile.
+    pub(super) digest_told_to_peers: tokio::sync::Mutex<u64>,
     pub(super) file: PinsFile,
 }
 
 impl KnownPins {
-    /// Loads the mirror that an earlier process has saved. It had the marks up to `position`.
+    /// Loads the mirror that an earlier process has saved. It reflected all purges up to `position`.
     pub(super) fn open(path: Option<PathBuf>, position: u64) -> Self {
         let (mirror, file) = PinsFile::open(path);
         let has_records = mirror.records().iter().next().is_some();
@@ -77,9 +83,9 @@ impl Directory {
         read(&self.pins.mirror.read())
     }
 
-    /// Returns the answer that complete pins have for a lookup key.
+    /// Returns the response that complete pins have for a lookup key.
     pub fn find_pinned(&self, lookup: &ObjectKey) -> Option<PinnedMatch> {
-        self.has_pins().then(|| self.read_pins(|pins| pins.find_answer(lookup))).flatten()
+        self.has_pins().then(|| self.read_pins(|pins| pins.find_pinned(lookup))).flatten()
     }
 
     /// Whether a pin has this object, including pins that are still being built.
@@ -87,7 +93,7 @@ impl Directory {
         self.has_pins() && self.read_pins(|pins| pins.is_pinned(key, object))
     }
 
-    /// The position up to which the mirror has the marks of all purges.
+    /// The position up to which the mirror reflects all purges.
     pub fn pins_checked_position(&self) -> u64 {
         self.pins.checked_position.load(Ordering::Relaxed)
     }
@@ -168,7 +174,7 @@ impl Directory {
         })
     }
 
-    /// Notes whether the origin refuses guests, for the pins that have one of the lookup
+    /// Records whether the origin refuses guests, for the pins that have one of the lookup
     /// keys. It applies on this node at once, and on others after [`Directory::report_guests`].
     pub fn note_guests(&self, lookups: &[ObjectKey], is_refused: bool) {
         self.pins.mirror.write().note_guests(lookups, is_refused);
@@ -222,7 +228,7 @@ impl Directory {
     /// Updates the mirror, so that it has every change that was committed before this call.
     ///
     /// # Errors
-    /// When no super-node answers in time, or the mirror has pins that the index has yet to inherit.
+    /// When no super-node answers in time, or the mirror has pins that are not restored to the index yet.
     pub async fn update_pins(&self) -> Result<(), RpcError> {
         let mut cursor = self.pins.cursor.lock().await;
         let (mut wants_serials, position) = (false, self.fence_position());

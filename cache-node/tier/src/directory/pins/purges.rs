@@ -1,7 +1,8 @@
-//! Spreads the purges of pins among nodes, so that they outlast the tier. The origin does not validate
-//! what a pin serves, so a keeper that was absent depends on its peers.
+//! Tells peers of purged pins, so that these purges outlast the tier. The origin does not revalidate
+//! what a pin serves, so a keeper that was absent depends on its peers. Witnesses cannot do this, since
+//! they exchange the fences of one tier only. An unreachable peer delays the purge of a pin by 2 s.
 //!
-//! Invariant: a purge succeeds only after the requesting node's mirror has the marks of its pins, unless
+//! Invariant: a purge succeeds only after the requesting node's mirror shows its pins as purged, unless
 //! that mirror is being restored.
 
 use std::collections::HashMap;
@@ -12,33 +13,36 @@ use shoal_proto::wire::v1;
 use shoal_proto::wire::v1::pin_keeper_client::PinKeeperClient;
 use shoal_proto::{NodeId, RpcError};
 
-use super::Directory;
+use crate::directory::Directory;
 use crate::membership::Member;
 use crate::ms;
 use crate::pins::mirror::PinMirror;
 use crate::rpc::with_deadline;
 
 impl Directory {
-    /// Whether the mirror has pins that the current index has yet to inherit.
+    /// Whether the mirror has pins that are not restored to the current index yet.
     pub fn is_restoring_pins(&self) -> bool {
-        self.find_inheritance().is_some_and(|it| !it.is_settled)
+        self.find_restore_state().is_some_and(|it| !it.is_settled)
     }
 
-    /// Copies the marks of these purged pins to the mirrors of this node and of some peers.
+    /// Makes the mirrors of this node and of some peers show these pins as purged.
     /// Heartbeats would announce them only after the purge has returned.
-    pub(super) async fn spread_purge_marks(&self, serials: &[u64]) -> Result<(), RpcError> {
+    pub(in crate::directory) async fn announce_purged_pins(
+        &self,
+        serials: &[u64],
+    ) -> Result<(), RpcError> {
         if serials.is_empty() || self.is_restoring_pins() {
             return Ok(());
         }
-        let mut spread = self.pins.spread_digest.lock().await;
-        let has_marks = |pins: &PinMirror| {
+        let mut told = self.pins.digest_told_to_peers.lock().await;
+        let are_purged = |pins: &PinMirror| {
             serials.iter().all(|serial| pins.records().get(*serial).is_some_and(|it| it.is_purged))
         };
-        if !self.read_pins(has_marks) {
+        if !self.read_pins(are_purged) {
             self.update_pins().await?;
         }
         let digest = self.read_pins(PinMirror::digest);
-        if *spread != digest {
+        if *told != digest {
             let mut calls = Vec::new();
             for peer in self.guess_keepers(&self.any_key()) {
                 calls.push(self.announce_pins(peer));
@@ -46,7 +50,7 @@ impl Directory {
             join_all(calls).await;
             // The keeper retries a failed write, and reports it. A hung disk must not block a purge.
             let _ = tokio::time::timeout(ms(RPC_DEADLINE_MS), self.save_pins()).await;
-            *spread = digest;
+            *told = digest;
         }
         Ok(())
     }

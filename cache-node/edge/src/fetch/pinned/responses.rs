@@ -1,6 +1,6 @@
-//! Finds and reads the answer that pins have for a request.
+//! Finds and reads the response that pins have for a request.
 //!
-//! Invariant: a node that is cut off may have missed a purge, so it uses answers only while
+//! Invariant: a node that is cut off may have missed a purge, so it uses pins only while
 //! the origin fails.
 
 use std::sync::Arc;
@@ -8,9 +8,9 @@ use std::sync::Arc;
 use futures::stream;
 use http::Method;
 use shoal_http::caching::changed_site::is_pin_closed;
-use shoal_http::rights::pinned::{self, AnswerMark, OriginLapse};
+use shoal_http::pins::metadata::{BranchTarget, is_missing_entry, split_branch};
+use shoal_http::pins::responses::{self, OriginLapse, PinHeader};
 use shoal_http::site::Site;
-use shoal_http::upstream::pinned::{BranchTarget, is_missing_entry, split_branch};
 use shoal_proto::{ObjectHead, ObjectKey};
 
 use crate::directory::{GuestAccess, PinnedMatch};
@@ -24,8 +24,8 @@ use crate::fetch::{Fetcher, FetcherState};
 pub(crate) enum PinnedRoute {
     /// Its URL is pinned, or belongs to the repository of a public pin.
     Direct,
-    /// The notes of a pinned URL may answer it.
-    Noted,
+    /// The metadata of a pinned URL may answer it.
+    Derived,
     /// A file or folder of a model hub's branch, with the branch's pinned document.
     Branch(PinnedMatch, BranchTarget),
 }
@@ -41,17 +41,17 @@ impl PinnedRoute {
         match self {
             Self::Direct => true,
             // The branch may have moved on, and its new commit must not get files of the pinned one.
-            Self::Noted | Self::Branch(..) => lapse != OriginLapse::Missing || !lacks_entry(),
+            Self::Derived | Self::Branch(..) => lapse != OriginLapse::Missing || !lacks_entry(),
         }
     }
 }
 
 impl FetcherState {
-    /// The key by which pins list the answer to a request.
+    /// The key by which pins list the response to a request.
     pub(crate) fn lookup_key(&self, request: &FetchRequest) -> ObjectKey {
         let BaseRequest { site, policy, client_authority, target, .. } = &*request.base;
         let key = &request.key;
-        pinned::lookup_key(&self.secret, site, policy, key, client_authority, target)
+        responses::lookup_key(&self.secret, site, policy, key, client_authority, target)
     }
 
     /// Whether pins may answer the request. They do not answer a node's own requests, which build pins.
@@ -59,7 +59,7 @@ impl FetcherState {
         self.directory.has_pins() && !request.is_from_node
     }
 
-    pub(crate) fn find_answer(&self, request: &FetchRequest) -> Option<PinnedMatch> {
+    pub(crate) fn find_pinned(&self, request: &FetchRequest) -> Option<PinnedMatch> {
         self.directory.find_pinned(&self.lookup_key(request))
     }
 
@@ -67,29 +67,29 @@ impl FetcherState {
         if !self.directory.has_pins() {
             return None;
         }
-        if self.find_answer(request).is_some() {
+        if self.find_pinned(request).is_some() {
             return Some(PinnedRoute::Direct);
         }
-        if self.find_notes(request).is_some() {
-            return Some(PinnedRoute::Noted);
+        if self.find_metadata(request).is_some() {
+            return Some(PinnedRoute::Derived);
         }
         if request.policy.scope.is_some() && self.find_guest_access(request) != GuestAccess::Never {
             return Some(PinnedRoute::Direct);
         }
         let branch = split_branch(&request.site, &request.target)?;
-        let document = self.find_answer(&self.retarget(request, branch.document.clone()))?;
+        let document = self.find_pinned(&self.retarget(request, branch.document.clone()))?;
         Some(PinnedRoute::Branch(document, branch))
     }
 
-    /// The request whose readers may get the answer to `request`: the one by the commit instead of
-    /// a branch, or the subject of the notes that answer it.
+    /// The request whose readers may get the pinned response to `request`: the one by the commit
+    /// instead of a branch, or the one for the URL whose metadata answers it.
     pub(crate) async fn follow_route(
         self: &Arc<Self>,
         request: &FetchRequest,
         route: &PinnedRoute,
     ) -> Option<FetchRequest> {
         let request = self.resolve_branch(request, route).await?;
-        Some(self.find_notes(&request).map_or(request, |notes| notes.subject))
+        Some(self.find_metadata(&request).map_or(request, |metadata| metadata.described))
     }
 
     /// Whether pins rule out another fallback with this head. Registries and hubs grant access per
@@ -110,9 +110,9 @@ impl FetcherState {
         let Some(pinned) = self.resolve_branch(request, &route).await else { return false };
         let is_other_commit = matches!(&route, PinnedRoute::Branch(_, branch)
             if branch.for_commit_of(head).is_some_and(|target| target != pinned.target));
-        let subject = self.find_notes(&pinned).map_or(pinned, |notes| notes.subject);
+        let described = self.find_metadata(&pinned).map_or(pinned, |metadata| metadata.described);
         let is_closed =
-            self.find_answer(&subject).is_some_and(|it| it.guests != GuestAccess::Allowed);
+            self.find_pinned(&described).is_some_and(|it| it.guests != GuestAccess::Allowed);
         if is_closed { is_public } else { is_other_commit }
     }
 
@@ -132,17 +132,17 @@ impl FetcherState {
 }
 
 impl Fetcher {
-    /// Reads the pinned answer to a request. No permission is checked, so a client may get only
+    /// Reads the pinned response to a request. No permission is checked, so a client may get only
     /// bytes that it may read anyway.
     pub(crate) async fn read_pinned_unchecked(
         &self,
         request: &FetchRequest,
     ) -> Option<FetchedObject> {
-        self.read_answer(request, self.inner.find_answer(request)?, None).await
+        self.read_pinned_response(request, self.inner.find_pinned(request)?, None).await
     }
 
     /// Like [`Fetcher::read_pinned_unchecked`], after [`FetcherState::follow_route`].
-    pub(crate) async fn read_pinned_subject(
+    pub(crate) async fn read_pinned_by_route(
         &self,
         request: &FetchRequest,
     ) -> Option<FetchedObject> {
@@ -150,15 +150,16 @@ impl Fetcher {
         self.read_pinned_unchecked(&self.inner.follow_route(request, &route).await?).await
     }
 
-    /// Whether a site with these settings serves the answer under `key`; `None` if no node sends its head.
-    pub async fn is_answer_served(&self, site: &Site, key: ObjectKey) -> Option<bool> {
+    /// Whether a site with these settings serves the pinned response under `key`; `None` if no node
+    /// sends its head.
+    pub async fn is_pinned_response_served(&self, site: &Site, key: ObjectKey) -> Option<bool> {
         if site.bypass {
             return Some(false);
         }
         Some(!is_pin_closed(site, &*self.inner.find_head(site, key).await?))
     }
 
-    /// Reads the answer that replaces the origin's response, if the client may get one.
+    /// Reads the pinned response that replaces the origin's response, if the client may get one.
     pub(crate) async fn read_pinned(
         &self,
         request: &FetchRequest,
@@ -171,17 +172,17 @@ impl Fetcher {
         }
         let is_in_doubt = inner.is_in_doubt(request, lapse);
         let request = inner.resolve_branch(request, route).await?;
-        let notes = inner.find_notes(&request);
-        let pinned = notes.as_ref().map_or(&request, |notes| &notes.subject);
-        let answer = inner.find_answer(pinned)?;
+        let metadata = inner.find_metadata(&request);
+        let pinned = metadata.as_ref().map_or(&request, |metadata| &metadata.described);
+        let listed = inner.find_pinned(pinned)?;
         let is_public = if pinned.site.origin_authorizes() {
-            answer.guests == GuestAccess::Allowed
+            listed.guests == GuestAccess::Allowed
         } else {
-            !answer.is_refused
+            !listed.is_refused
         };
         let evidence = PinEvidence {
             lapse,
-            is_open: answer.is_open,
+            is_open: listed.is_open,
             is_public,
             is_in_doubt,
             was_reader_of_scope: inner.was_reader_of_scope(pinned),
@@ -191,33 +192,33 @@ impl Fetcher {
             return None;
         }
         let evidence = AccessEvidence::Pin(&pinned.policy, &evidence);
-        let mut object = self.read_answer(pinned, answer, Some(evidence)).await?;
-        if let Some(notes) = notes {
-            object = on_heap(|| inner.answer_from_notes(&request, notes, &object.head)).await?;
+        let mut object = self.read_pinned_response(pinned, listed, Some(evidence)).await?;
+        if let Some(metadata) = metadata {
+            object = on_heap(|| inner.derive_response(&request, metadata, &object.head)).await?;
         }
         Some(Fetched::Object(object))
     }
 
-    /// Reads an answer, unless there is `evidence` that does not entitle the client to it.
-    async fn read_answer(
+    /// Reads a pinned response, unless there is `evidence` that does not entitle the client to it.
+    async fn read_pinned_response(
         &self,
         request: &FetchRequest,
-        answer: PinnedMatch,
+        listed: PinnedMatch,
         evidence: Option<AccessEvidence<'_>>,
     ) -> Option<FetchedObject> {
         let inner = &self.inner;
         // Without the tier, the holders of single chunks are unknown.
         let range = request.range.clone().filter(|_| inner.directory.has_session_lease());
-        let mut read = FetchRequest { key: answer.pinned.key, range, ..request.clone() };
-        let mut found = inner.find_pinned_object(&read, answer.pinned.object).await?;
-        let (mark, mut head) = AnswerMark::split(found.head())?;
+        let mut read = FetchRequest { key: listed.pinned.key, range, ..request.clone() };
+        let mut found = inner.find_pinned_object(&read, listed.pinned.object).await?;
+        let (header, mut head) = PinHeader::split(found.head())?;
         if evidence.is_some_and(|it| !it.allows(&request.site, &head))
             || is_pin_closed(&request.site, &head)
-            || !pinned::selects(&inner.secret, &request.policy, &head, &request.headers)
+            || !responses::selects(&inner.secret, &request.policy, &head, &request.headers)
         {
             return None;
         }
-        if let Some((key, object, _)) = mark.body {
+        if let Some((key, object, _)) = header.body {
             (read.key, head.key) = (key, key);
             if request.method == Method::HEAD && self.is_known(&request.site, key).await {
                 let empty = |_| Box::pin(stream::empty()) as BodyStream;
@@ -228,7 +229,7 @@ impl Fetcher {
                 return None;
             }
         }
-        // Repairing damage would fill the answer's key from the origin.
+        // Repairing damage would fill the pinned response's key from the origin.
         Some(FetchedObject { head: Arc::new(head), ..found.with_body(inner, read, false) })
     }
 }

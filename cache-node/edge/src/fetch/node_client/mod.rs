@@ -1,11 +1,13 @@
-//! Sends the requests for a name, such as an image or a model, through the read path, as the
-//! upstream's clients would.
+//! The node as a client of its own read path. Prefetches, pins and purges use it to send the requests
+//! for a name, such as an image or a model, as the upstream's clients would.
 //!
 //! A request with a caller's login, or with none, is authorised by the origin, and public content
 //! is recorded for outages. It gives clients no permission. A request with the site's own secret
 //! needs no permission, since its bytes reach no client.
 //!
 //! Invariant: a login only becomes request headers, which never leave this node for a peer.
+
+mod objects;
 
 use std::io::Read;
 use std::sync::Arc;
@@ -23,10 +25,12 @@ use shoal_http::uri::resource::ResourceKind;
 use shoal_http::{rights, upstream};
 
 use super::heap::on_heap;
+use super::request::grant::Authorization;
 use super::request::guest::GuestResult;
 use super::request::types::{FetchError, FetchRequest, OriginRequest, Result};
-use super::{Fetched, Fetcher};
+use super::{FetchParts, Fetched, Fetcher};
 use crate::origin::CallerError;
+use crate::tasks::Tasks;
 use crate::{clock, tasks};
 
 /// How gzip files begin.
@@ -60,11 +64,32 @@ fn is_sent_as_site(request: &FetchRequest, login: Option<&CallerLogin>) -> bool 
     login.is_none() && request.fills_as_site()
 }
 
-impl Fetcher {
+/// Sends a node's own requests. Cheap to clone.
+#[derive(Clone)]
+pub struct NodeClient {
+    fetcher: Fetcher,
+}
+
+impl NodeClient {
+    /// Creates a client of this read path.
+    pub fn new(fetcher: &Fetcher) -> Self {
+        Self { fetcher: fetcher.clone() }
+    }
+
+    /// The store, sites and other parts that the read path was created with.
+    pub(crate) fn parts(&self) -> &FetchParts {
+        &self.fetcher.inner.parts
+    }
+
+    /// The group in which the read path's flights run.
+    pub(crate) fn tasks(&self) -> &Tasks {
+        &self.fetcher.inner.tasks
+    }
+
     /// Repeats an attempt while the site's budget refuses it: the other downloads of a name may
     /// hold the budget for longer than one request may wait. Each attempt must build its request,
     /// because tokens and signatures expire.
-    pub(super) async fn retry_while_limited<T, F>(
+    pub(crate) async fn retry_while_limited<T, F>(
         &self,
         attempt: impl Fn() -> F,
     ) -> Result<T, String>
@@ -78,7 +103,10 @@ impl Fetcher {
                 Ok(done) => return Ok(done),
                 Err(error) => error,
             };
-            if !is_limited || clock::since(begun) > BUDGET_WAIT || self.inner.tasks.is_stopped() {
+            if !is_limited
+                || clock::since(begun) > BUDGET_WAIT
+                || self.fetcher.inner.tasks.is_stopped()
+            {
                 return Err(reason);
             }
             tokio::time::sleep(BUDGET_PAUSE).await;
@@ -113,17 +141,31 @@ impl Fetcher {
         } else if as_site {
             on_heap(|| self.read_unchecked(&request)).await
         } else {
-            on_heap(|| self.get(request.clone())).await
+            on_heap(|| self.fetcher.get(request.clone())).await
         };
         Ok((request, fetched?))
     }
 
+    /// Waits for an origin that authorises each client, even if it is late. A public record can answer
+    /// in its place with a manifest, but leaves no object that a pin could keep.
+    pub(crate) async fn send_without_fallback(
+        &self,
+        url: &ResolvedUrl,
+        login: Option<&CallerLogin>,
+    ) -> Result<(FetchRequest, Fetched), CallerError> {
+        let mut request = self.build_named_request(url, login, Method::GET).await?;
+        let authorization = Arc::new(Authorization::new(&self.fetcher.inner, &request));
+        request.authorization = Some(Arc::clone(&authorization));
+        let fetched = on_heap(|| self.fetcher.get_private(request.clone(), authorization)).await?;
+        Ok((request, fetched))
+    }
+
     /// A client's request for a URL, without credentials.
-    pub(super) fn describe_named(&self, url: &ResolvedUrl) -> FetchRequest {
+    pub(crate) fn describe_named(&self, url: &ResolvedUrl) -> FetchRequest {
         let ResolvedUrl { site, authority, .. } = url;
         let target = site.key.target(&url.sent_target()).into_owned();
         let headers = names::client_headers(site, &target);
-        let key = url.request_key(&self.inner.secret, &headers);
+        let key = url.request_key(&self.fetcher.inner.secret, &headers);
         let policy = Arc::new(upstream::classify(site, &target, &headers));
         let plain = FetchRequest::new(Arc::clone(site), policy, key, target, authority.clone());
         plain.in_background().with_base(|base| {
@@ -132,7 +174,7 @@ impl Fetcher {
         })
     }
 
-    pub(super) async fn build_named_request(
+    pub(crate) async fn build_named_request(
         &self,
         url: &ResolvedUrl,
         login: Option<&CallerLogin>,
@@ -143,7 +185,8 @@ impl Fetcher {
         let mut headers = std::mem::take(&mut request.edit_base().headers);
         if let Some(login) = login {
             let sent = OriginRequest { headers: headers.clone(), ..origin_request(&request) };
-            let own = on_heap(|| self.inner.origin.authorize_caller(site, sent, login)).await?;
+            let own =
+                on_heap(|| self.fetcher.inner.origin.authorize_caller(site, sent, login)).await?;
             headers.extend(own);
             request.edit_base().policy =
                 Arc::new(upstream::classify(site, &request.target, &headers));
@@ -158,19 +201,24 @@ impl Fetcher {
         Ok(request)
     }
 
+    /// Reads a response with the checks that apply to any client.
+    pub(crate) async fn get(&self, request: FetchRequest) -> Result<Fetched> {
+        on_heap(|| self.fetcher.get(request)).await
+    }
+
     /// Reads a response without a permission, so its bytes must not reach a client.
-    pub(super) async fn read_unchecked(&self, request: &FetchRequest) -> Result<Fetched> {
+    pub(crate) async fn read_unchecked(&self, request: &FetchRequest) -> Result<Fetched> {
         let locator = match request.policy.digest {
             Some(_) => None,
-            None => self.inner.find_locator(request).await?,
+            None => self.fetcher.inner.find_locator(request).await?,
         };
-        self.read(request.with_locator(&self.inner.secret, locator)).await
+        self.fetcher.read(request.with_locator(&self.fetcher.inner.secret, locator)).await
     }
 
     /// Requests a listing, which must be current and is never stored.
     async fn pass_named(&self, request: &FetchRequest, as_site: bool) -> Result<Fetched> {
         let sent = OriginRequest { confirmed: as_site, ..origin_request(request) };
-        let mut response = self.inner.origin.fetch(&request.site, sent, true).await?;
+        let mut response = self.fetcher.inner.origin.fetch(&request.site, sent, true).await?;
         if as_site {
             let links: Vec<_> = response.headers.get_all(LINK).iter().cloned().collect();
             rights::headers::keep_stored(&request.site, &mut response.headers);
@@ -192,7 +240,7 @@ impl Fetcher {
         collect_document(self.send_named(url, login, Method::GET).await?.1, bytes_max).await
     }
 
-    /// Like [`Fetcher::read_document`], but only the origin answers, and nothing is stored or
+    /// Like [`Self::read_document`], but only the origin answers, and nothing is stored or
     /// recorded.
     ///
     /// # Errors
@@ -214,7 +262,7 @@ impl Fetcher {
     pub async fn refuses_guests(&self, url: &ResolvedUrl) -> Option<bool> {
         let request = self.describe_named(url);
         let guest = request.for_guest(&request.target).with_base(|base| base.is_as_guest = true);
-        match self.inner.probe_as_guest(&guest).boxed().await {
+        match self.fetcher.inner.probe_as_guest(&guest).boxed().await {
             GuestResult::Unavailable(_) => None,
             result => Some(result.is_denied()),
         }
@@ -228,8 +276,8 @@ impl Fetcher {
         bytes_max: usize,
     ) -> Option<NamedDocument> {
         let request = self.build_named_request(url, None, Method::GET).await.ok()?;
-        let answer = on_heap(|| self.read_pinned_unchecked(&request)).await?;
-        collect_document(Fetched::Object(answer), bytes_max).await.ok()
+        let pinned = on_heap(|| self.fetcher.read_pinned_unchecked(&request)).await?;
+        collect_document(Fetched::Object(pinned), bytes_max).await.ok()
     }
 
     /// The body of a small document that the cluster has, whatever its age. No permission is
@@ -238,21 +286,23 @@ impl Fetcher {
         // A hub's documents are incomplete without the links to their next pages.
         if !url.site.model_hub
             && let Some(period_ms) = rights::public::outage_period_ms(&url.site)
-            && let Some(record) = self.inner.find_public(&self.describe_named(url), period_ms).await
+            && let Some(record) =
+                self.fetcher.inner.find_public(&self.describe_named(url), period_ms).await
             && let Some((_, body)) = record.document().filter(|_| !record.is_missing)
         {
             return Some(body.as_bytes().to_vec());
         }
-        let key = url.request_key(&self.inner.secret, &HeaderMap::new());
-        if let Some(stored) = self.inner.store.get(&key).await
+        let key = url.request_key(&self.fetcher.inner.secret, &HeaderMap::new());
+        if let Some(stored) = self.fetcher.inner.store.get(&key).await
             && stored.manifest().chunk_count() == 1
             && let Ok((body, _)) = stored.read_chunk(0).await
         {
             return Some(body.to_vec());
         }
-        let (_, holders, _) = self.inner.find_holders(&url.site, key).await?;
+        let (_, holders, _) = self.fetcher.inner.find_holders(&url.site, key).await?;
         for node in &holders.nodes {
-            if let Ok((_, Some(body))) = self.inner.peers.manifest(node, key, holders.object).await
+            if let Ok((_, Some(body))) =
+                self.fetcher.inner.peers.manifest(node, key, holders.object).await
             {
                 return Some(body.to_vec());
             }

@@ -11,17 +11,19 @@ use shoal_http::keys::resolved_url::ResolvedUrl;
 use shoal_http::message::hop;
 use shoal_http::names::{self, CallerLogin};
 use shoal_http::rights::public::outage_period_ms;
+use shoal_http::site::Sites;
 use shoal_http::upstream::RequestPolicy;
 use shoal_proto::{ObjectHead, ObjectId, ObjectKey};
 use shoal_swarm::{PrefetchJob, Source};
 use tokio::sync::{Semaphore, mpsc};
 
-use super::heap::on_heap;
-use super::request::types::{FetchError, FetchRequest};
-use super::{Fetched, Fetcher, Lookup};
 use crate::clock;
+use crate::current::Current;
+use crate::fetch::{FetchError, FetchRequest, Fetched, Fetcher, Lookup, NodeClient, on_heap};
 use crate::metrics::ResponseSource;
 use crate::origin::CallerError;
+use crate::store::Store;
+use crate::usage::NameRecords;
 
 /// Maximum number of concurrent prefetches.
 const PREFETCHES_MAX: usize = 16;
@@ -62,17 +64,39 @@ impl NamedObject {
     }
 }
 
-impl Fetcher {
+/// Fetches objects that no client has requested yet. Cheap to clone.
+#[derive(Clone)]
+pub struct Prefetcher {
+    client: NodeClient,
+    store: Arc<Store>,
+    sites: Arc<Current<Sites>>,
+    names: Arc<NameRecords>,
+    secret: [u8; 32],
+}
+
+impl Prefetcher {
+    /// Creates a prefetcher that fills the store of this read path.
+    pub fn new(fetcher: &Fetcher) -> Self {
+        let client = NodeClient::new(fetcher);
+        Self {
+            store: Arc::clone(&client.parts().store),
+            sites: Arc::clone(&client.parts().sites),
+            names: Arc::clone(fetcher.name_records()),
+            secret: client.parts().secret,
+            client,
+        }
+    }
+
     /// Fetches the objects that other nodes request, for as long as it is polled. A request ends
     /// when its node no longer waits for it.
-    pub async fn take_prefetches(self, mut requests: mpsc::Receiver<PrefetchJob>) {
+    pub async fn run(self, mut requests: mpsc::Receiver<PrefetchJob>) {
         let slots = Arc::new(Semaphore::new(PREFETCHES_MAX));
         while let Some(PrefetchJob { source, follows_redirects, mut done }) = requests.recv().await
         {
             let Ok(slot) = slots.clone().acquire_owned().await else { return };
-            let fetcher = self.clone();
-            self.inner.tasks.spawn("prefetch", async move {
-                let fetch = on_heap(|| fetcher.prefetch(source, follows_redirects));
+            let prefetcher = self.clone();
+            self.client.tasks().spawn("prefetch", async move {
+                let fetch = on_heap(|| prefetcher.prefetch(source, follows_redirects));
                 tokio::select! {
                     biased;
                     () = done.closed() => {}
@@ -89,7 +113,7 @@ impl Fetcher {
     /// # Errors
     /// When the object cannot be fetched or stored.
     pub async fn prefetch(&self, source: Source, follows_redirects: bool) -> Result<u64, String> {
-        let site = self.inner.sites.with(|sites| sites.get(&source.site));
+        let site = self.sites.with(|sites| sites.get(&source.site));
         let site = site.map(|site| site.for_target(&source.target));
         let site = site.ok_or_else(|| "the node does not know the site".to_owned())?;
         let Source { authority, target, secure, .. } = source;
@@ -135,10 +159,10 @@ impl Fetcher {
             return Err("the site does not cache it".to_owned());
         }
         let plain = || self.fetch_named_once(url, login, HeaderMap::new());
-        let mut response = self.retry_while_limited(plain).await?;
+        let mut response = self.client.retry_while_limited(plain).await?;
         if let Some(headers) = response.browser_headers.take() {
             let compressed = || self.fetch_named_once(url, login, headers.clone());
-            let variant = self.retry_while_limited(compressed).await?;
+            let variant = self.client.retry_while_limited(compressed).await?;
             response.object.append(variant.object);
         }
         Ok(response)
@@ -152,7 +176,7 @@ impl Fetcher {
         status: u16,
         headers: &HeaderMap,
     ) -> Option<ResolvedUrl> {
-        let site = self.inner.sites.with(|sites| sites.get(url.site.name()));
+        let site = self.sites.with(|sites| sites.get(url.site.name()));
         url.resolve_redirect(site.filter(|_| is_permanent_redirect(status))?, headers)
     }
 
@@ -162,7 +186,7 @@ impl Fetcher {
         login: Option<&CallerLogin>,
         headers: HeaderMap,
     ) -> Result<PrefetchedResponse, CallerError> {
-        let mut request = self.build_named_request(url, login, Method::GET).await?;
+        let mut request = self.client.build_named_request(url, login, Method::GET).await?;
         request.edit_base().headers.extend(headers);
         // Unlike a client, a cancelled prefetch does not come back to resume a layer.
         Arc::make_mut(&mut request.edit_base().policy).reader_wait =
@@ -180,7 +204,7 @@ impl Fetcher {
             return Err(format!("the origin answers {}", object.head.status).into());
         }
         let key = object.head.key;
-        let same = |missing: &(ObjectId, u64)| self.inner.store.locate(&key) == Some(missing.0);
+        let same = |missing: &(ObjectId, u64)| self.store.locate(&key) == Some(missing.0);
         let absent = match object.lookup {
             Lookup::Hit | Lookup::Stale(_) => self.missing_bytes(&key).await,
             _ => before.filter(same),
@@ -193,12 +217,12 @@ impl Fetcher {
             }
         }
         let keys = self.wait_until_whole(key).await?;
-        self.inner.names.record_prefetch((&url.site, &url.authority, &url.target), &object.head);
+        self.names.record_prefetch((&url.site, &url.authority, &url.target), &object.head);
         let is_recorded = login.is_none() && outage_period_ms(&url.site).is_some();
         let is_first = matches!(object.tier, ResponseSource::Origin) && !request.fills_as_site();
         if is_recorded && is_first && names::sends_head_first(&url.site) {
             // Only its record matters, which answers the clients' `HEAD` during an outage.
-            drop(self.send_named(url, None, Method::HEAD).await);
+            drop(self.client.send_named(url, None, Method::HEAD).await);
         }
         let head = &object.head;
         Ok(PrefetchedResponse {
@@ -217,11 +241,12 @@ impl Fetcher {
         has_login: bool,
     ) -> Result<Fetched, CallerError> {
         if !has_login && request.fills_as_site() {
-            return expect_object(on_heap(|| self.read_unchecked(request)).await);
+            return expect_object(on_heap(|| self.client.read_unchecked(request)).await);
         }
-        match expect_object(on_heap(|| self.get(request.clone())).await) {
+        match expect_object(on_heap(|| self.client.get(request.clone())).await) {
             Err(refusal) if !has_login && request.site.origin_authorizes() => {
-                expect_object(on_heap(|| self.read_unchecked(request)).await).map_err(|_| refusal)
+                expect_object(on_heap(|| self.client.read_unchecked(request)).await)
+                    .map_err(|_| refusal)
             }
             opened => opened,
         }
@@ -232,17 +257,16 @@ impl Fetcher {
         let begun = clock::monotonic();
         while clock::since(begun) < STORE_WAIT {
             // Read first: an object is stored before its flight and its growth end.
-            let is_arriving = self.inner.flights.has(&key)
-                || self.inner.flights.growing(&key).is_some_and(|(live, _)| live.end().is_none());
-            let stored = self.inner.store.get(&key).await;
+            let is_arriving = self.client.is_arriving(&key);
+            let stored = self.store.get(&key).await;
             let mut keys = Vec::new();
             if let Some(stored) = stored {
                 let parts = list_parts(stored.manifest().head());
-                keys.extend(parts.iter().map(|part| part.key(&self.inner.secret, &key)));
-                if stored.is_whole() && keys.iter().all(|part| self.inner.has_part(part)) {
-                    let Some(_) = on_heap(|| self.inner.keep_on_disk(stored)).await else { break };
+                keys.extend(parts.iter().map(|part| part.key(&self.secret, &key)));
+                if stored.is_whole() && keys.iter().all(|part| self.client.has_part(part)) {
+                    let Some(_) = on_heap(|| self.client.keep_on_disk(stored)).await else { break };
                     keys.push(key);
-                    self.inner.store.mark_prefetched(keys.clone()).await;
+                    self.store.mark_prefetched(keys.clone()).await;
                     return Ok(keys);
                 }
             }
@@ -256,7 +280,7 @@ impl Fetcher {
 
     /// The object that is stored under a key, and how many bytes of its chunks or parts are missing.
     async fn missing_bytes(&self, key: &ObjectKey) -> Option<(ObjectId, u64)> {
-        let stored = self.inner.store.get(key).await?;
+        let stored = self.store.get(key).await?;
         let (manifest, id) = (stored.manifest(), stored.object_id());
         if parts::total(manifest.head()).is_none() {
             let absent = (0..manifest.chunk_count()).filter(|chunk| !stored.has_chunk(*chunk));
@@ -264,7 +288,7 @@ impl Fetcher {
         }
         let absent = list_parts(manifest.head())
             .into_iter()
-            .filter(|part| !self.inner.has_part(&part.key(&self.inner.secret, key)));
+            .filter(|part| !self.client.has_part(&part.key(&self.secret, key)));
         let bytes = absent.map(|part| part.range()).map(|range| range.end - range.start).sum();
         Some((id, bytes))
     }

@@ -1,5 +1,5 @@
-//! PURE. Pins of a registry. The notes of a manifest say what is attached to it: its referrers, and
-//! which of the tags that stand in for referrers do not exist. Their subject is the manifest.
+//! PURE. Pins of a registry. The metadata of a manifest says what is attached to it: its referrers, and
+//! which of the tags that stand in for referrers do not exist. It is stored with the manifest.
 
 use std::collections::BTreeMap;
 
@@ -8,10 +8,9 @@ use percent_encoding::percent_decode_str;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::pin_protocol::{NotedResponse, PinProtocol};
-use super::registry::Registry;
-use super::targets::{list_parameters, split_query};
+use super::protocol::{DerivedResponse, PinProtocol};
 use crate::message::digest::read_hex;
+use crate::upstream::targets::{list_parameters, split_query};
 
 /// What follows `sha256-HEX` in the tags of attachments: the fallback of the referrers API, and
 /// cosign's signatures, attestations and bills of materials.
@@ -21,9 +20,9 @@ pub(crate) const INDEX_TYPE: &str = "application/vnd.oci.image.index.v1+json";
 /// The path segment of the referrers API.
 pub(crate) const REFERRERS: &str = "referrers";
 
-/// The notes of a manifest.
+/// The metadata of a manifest.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
-pub(crate) struct ManifestNotes {
+pub(crate) struct ManifestMetadata {
     /// The whole list from the referrers API.
     pub(crate) referrers: Option<Vec<Referrer>>,
     /// The registry's status for each missing attachment, by [`AttachmentTarget::name`].
@@ -73,17 +72,20 @@ impl<'a> AttachmentTarget<'a> {
     }
 }
 
-impl PinProtocol for Registry {
-    fn find_subject(&self, target: &str) -> Option<String> {
+/// The rules for pins of a registry.
+pub(super) struct RegistryPins;
+
+impl PinProtocol for RegistryPins {
+    fn find_described_target(&self, target: &str) -> Option<String> {
         let AttachmentTarget { repository, subject, .. } = AttachmentTarget::parse(target)?;
         let registry = list_parameters(target).find(|(name, _)| *name == "ns");
         let query = registry.map(|(_, registry)| format!("?ns={registry}")).unwrap_or_default();
         Some(format!("{repository}/manifests/{subject}{query}"))
     }
 
-    fn answer_from_notes(&self, target: &str, notes: &[u8]) -> Option<NotedResponse> {
+    fn derive_response(&self, target: &str, metadata: &[u8]) -> Option<DerivedResponse> {
         let name = AttachmentTarget::parse(target)?.name;
-        let ManifestNotes { referrers, missing } = serde_json::from_slice(notes).ok()?;
+        let ManifestMetadata { referrers, missing } = serde_json::from_slice(metadata).ok()?;
         let response = match missing.get(name) {
             Some(status) => describe_missing(name, StatusCode::from_u16(*status).ok()?),
             None => list_referrers(target, referrers.filter(|_| name == REFERRERS)?)?,
@@ -94,17 +96,17 @@ impl PinProtocol for Registry {
 
 /// Clients continue only after these codes; `NAME_UNKNOWN` would mean that the whole repository is
 /// missing.
-fn describe_missing(name: &str, status: StatusCode) -> NotedResponse {
+fn describe_missing(name: &str, status: StatusCode) -> DerivedResponse {
     let (code, message) = match name {
         REFERRERS => ("UNSUPPORTED", "the registry has no referrers API"),
         _ => ("MANIFEST_UNKNOWN", "manifest unknown"),
     };
     let body = json!({ "errors": [{ "code": code, "message": message }] });
-    NotedResponse::new(status, "application/json", body.to_string())
+    DerivedResponse::new(status, "application/json", body.to_string())
 }
 
 /// The referrers that a target selects; `None` if it requests a later page.
-fn list_referrers(target: &str, mut referrers: Vec<Referrer>) -> Option<NotedResponse> {
+fn list_referrers(target: &str, mut referrers: Vec<Referrer>) -> Option<DerivedResponse> {
     // A registry may ignore `n`, the size of a page.
     let mut filters = list_parameters(target).filter(|(name, _)| !matches!(*name, "ns" | "n"));
     let wanted = match (filters.next(), filters.next()) {
@@ -114,7 +116,7 @@ fn list_referrers(target: &str, mut referrers: Vec<Referrer>) -> Option<NotedRes
     };
     referrers.retain(|it| wanted.is_none() || it.artifact_type.as_deref() == wanted.as_deref());
     let index = json!({ "schemaVersion": 2, "mediaType": INDEX_TYPE, "manifests": referrers });
-    let response = NotedResponse::new(StatusCode::OK, INDEX_TYPE, index.to_string());
+    let response = DerivedResponse::new(StatusCode::OK, INDEX_TYPE, index.to_string());
     Some(match wanted {
         Some(_) => response.with_header("oci-filters-applied", "artifactType"),
         None => response,
@@ -129,7 +131,7 @@ mod tests {
     fn notes_answer_only_what_the_registry_has_stated() {
         let hex = "ab".repeat(32);
         let referrer = |kind| json!({ "digest": "d", "size": 1, "artifactType": kind });
-        let notes = json!({ "referrers": [referrer("a/b+json"), referrer("c")], "missing": { ".att": 404 } });
+        let metadata = json!({ "referrers": [referrer("a/b+json"), referrer("c")], "missing": { ".att": 404 } });
         for (end, expected) in [
             ("referrers/sha256:@", Some((200, 2))),
             ("referrers/sha256%3A@?ns=r.test&artifactType=a%2Fb%2Bjson", Some((200, 1))),
@@ -142,7 +144,7 @@ mod tests {
         ] {
             let target = format!("/v2/a/{}", end.replace('@', &hex));
             let found =
-                Registry.answer_from_notes(&target, notes.to_string().as_bytes()).map(|it| {
+                RegistryPins.derive_response(&target, metadata.to_string().as_bytes()).map(|it| {
                     (
                         it.status.as_u16(),
                         String::from_utf8_lossy(&it.body).matches("digest").count(),
@@ -150,7 +152,8 @@ mod tests {
                 });
             assert_eq!(found, expected, "{end}");
         }
-        let subject = Registry.find_subject(&format!("/v2/a/b/referrers/sha256:{hex}?n=1&ns=r"));
+        let subject =
+            RegistryPins.find_described_target(&format!("/v2/a/b/referrers/sha256:{hex}?n=1&ns=r"));
         assert_eq!(subject, Some(format!("/v2/a/b/manifests/sha256:{hex}?ns=r")));
     }
 }
