@@ -211,6 +211,8 @@ metrics! {
         fills: IntCounter = counter("shoal_fills_total");
         /// Fills continued after their node or the connection to the origin was lost.
         fills_resumed: IntCounter = counter("shoal_fills_resumed_total");
+        /// Range requests that fills sent beside their first connection, for speed or for a waiting client.
+        fill_splits: IntCounter = counter("shoal_fill_splits_total");
         /// Compressed copies that this node has made.
         compressions: IntCounter = counter("shoal_compressions_total");
         /// Seconds that requests to origins waited for their site's budget, refused ones included.

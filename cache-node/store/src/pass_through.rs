@@ -251,8 +251,20 @@ impl PartialObject {
 
     /// Registers a reader that begins at this chunk.
     pub fn begin_reading(self: &Arc<Self>, chunk: u32) -> ReadPosition {
+        let position = self.begin_waiting(chunk);
+        self.passing.change(|window| window.expected = window.expected.saturating_sub(1));
+        position
+    }
+
+    /// The chunks that readers need next, in ascending order.
+    pub fn list_read_positions(&self) -> Vec<u32> {
+        let chunks: BTreeSet<u32> = lock(&self.passing.window).readers.values().copied().collect();
+        chunks.into_iter().collect()
+    }
+
+    /// Registers a position that belongs to none of the expected readers.
+    pub fn begin_waiting(self: &Arc<Self>, chunk: u32) -> ReadPosition {
         let reader = self.passing.change(|window| {
-            window.expected = window.expected.saturating_sub(1);
             window.last_reader += 1;
             window.readers.insert(window.last_reader, chunk);
             window.last_reader

@@ -5,6 +5,7 @@
 //! order and never beyond the end. If the object fails, the streams of all readers end with an
 //! error.
 
+mod ahead;
 mod pieces;
 mod tail;
 
@@ -18,6 +19,7 @@ use parking_lot::Mutex;
 use shoal_proto::{ChunkHash, LeaseId, Manifest, NodeId, ObjectId};
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 
+use self::ahead::AheadState;
 use self::pieces::ChunkStarts;
 pub use self::pieces::FillPiece;
 use self::tail::IncompleteChunk;
@@ -72,6 +74,7 @@ pub struct Live {
     next_tail: AtomicU64,
     /// Pieces from the filling node, until their chunks are here. Locked after `tails`.
     chunk_starts: Mutex<ChunkStarts>,
+    ahead: Mutex<AheadState>,
     direct_followers: Semaphore,
     progress: watch::Sender<LiveProgress>,
     followers: AtomicU32,
@@ -104,6 +107,7 @@ impl Live {
             tails: Mutex::default(),
             next_tail: AtomicU64::new(0),
             chunk_starts: Mutex::default(),
+            ahead: Mutex::default(),
             direct_followers: Semaphore::new(DIRECT_FOLLOWERS_MAX),
             progress: watch::Sender::default(),
             followers: AtomicU32::new(0),
@@ -130,6 +134,7 @@ impl Live {
 
     /// Turns a transfer into a fill, after this node has taken over from the filling node.
     pub fn take_over(&self, lease: Option<LeaseId>) {
+        *self.ahead.lock() = AheadState::default();
         *self.lease.lock() = lease;
         // A transfer from holders has no number yet, and followers request chunks by it.
         if self.growth() == 0 {

@@ -286,6 +286,17 @@ impl Peer for PeerService {
         Ok(answer)
     }
 
+    async fn await_chunk(
+        &self,
+        request: Request<v1::AwaitChunkRequest>,
+    ) -> Result<Response<v1::AwaitChunkReply>, Status> {
+        let request = request.into_inner();
+        Ok(Response::new(match self.source(&request.key, &[], request.growth).await? {
+            ChunkSource::Growing(live) => live.await_for_follower(request.index).await?,
+            ChunkSource::Stored(_) => v1::AwaitChunkReply::default(),
+        }))
+    }
+
     async fn availability(
         &self,
         request: Request<v1::AvailabilityRequest>,

@@ -94,8 +94,10 @@ use gate::pauses::ValidationPauses;
 use outage::challenges::Challenges;
 use private::authorization::SharedProbe;
 use public::check::PublicChecks;
+use ranges::sampled::SampledFiles;
 use request::permissions::Permissions;
 use request::sharing_history::SharingHistory;
+use sources::split_fill::SplitConnections;
 
 /// Maximum number of queued copy requests.
 pub const COPY_QUEUE_MAX: usize = 256;
@@ -150,6 +152,8 @@ pub(crate) struct FetcherState {
     late_attempts: Locks<shoal_proto::ObjectKey>,
     /// Locked for the parts that an origin request includes, until their flights have begun.
     requested_parts: Locks<shoal_proto::ObjectKey>,
+    split_connections: SplitConnections,
+    sampled_files: Mutex<SampledFiles>,
     pending_copies: PendingCopies,
     names: Arc<NameRecords>,
     tasks: Tasks,
@@ -196,6 +200,8 @@ impl Fetcher {
             challenges: Challenges::default(),
             late_attempts: Locks::default(),
             requested_parts: Locks::default(),
+            split_connections: SplitConnections::default(),
+            sampled_files: Mutex::default(),
             pending_copies: PendingCopies::default(),
             names: Arc::default(),
             tasks,

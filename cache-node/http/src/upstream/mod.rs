@@ -37,7 +37,7 @@ use crate::site::Site;
 use crate::uri::resource::ResourceKind;
 use crate::uri::target;
 use kind::Upstream;
-use policy::{DIGEST_RANGE_WAIT, DIGEST_READER_WAIT, RANGE_WAIT, READER_WAIT};
+use policy::{DIGEST_READER_WAIT, READER_WAIT};
 use targets::decode_leniently;
 
 mod cloud_stores;
@@ -95,7 +95,6 @@ pub fn classify(site: &Site, target: &str, headers: &HeaderMap) -> RequestPolicy
         } else {
             upstream.write_headers()
         },
-        range_wait: if digest.is_some() { DIGEST_RANGE_WAIT } else { RANGE_WAIT },
         reader_wait: if digest.is_some() { DIGEST_READER_WAIT } else { READER_WAIT },
         client_has_fallback: site.selected_registry().is_some(),
         is_optional: packages::is_implicit_audit(site, &normal, headers),

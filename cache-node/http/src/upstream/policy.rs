@@ -10,14 +10,10 @@ use crate::message::hop::HeaderLookup;
 use crate::site::Site;
 use crate::uri::resource::ResourceKind;
 
-/// How long the client of a range waits until a running fill has reached that range.
-pub(super) const RANGE_WAIT: Duration = Duration::from_secs(2);
 /// How long a fill without readers waits for the next reader.
 pub(super) const READER_WAIT: Duration = Duration::from_secs(2);
-/// The range wait and the reader wait for content with a digest in its URL, which is always filled
-/// whole. Clients such as containerd request its ranges in parallel, and resume interrupted
+/// The same for content with a digest in its URL. Clients such as containerd resume interrupted
 /// downloads.
-pub(super) const DIGEST_RANGE_WAIT: Duration = Duration::from_secs(20);
 pub(super) const DIGEST_READER_WAIT: Duration = Duration::from_secs(30);
 
 /// Changes requests to an upstream, and its responses before they are stored.
@@ -112,8 +108,6 @@ pub struct RequestPolicy {
     /// Whether all content has an entity-tag, so that an API document without one must be a
     /// listing.
     pub tags_all_content: bool,
-    /// How long the client of a range waits until a running fill has reached that range.
-    pub range_wait: Duration,
     /// How long a fill without readers waits for the next reader.
     pub reader_wait: Duration,
     /// The client contacts the upstream itself after an error, so it must not wait long here.
@@ -145,7 +139,6 @@ impl Default for RequestPolicy {
             is_signed: false,
             conditions: AllowedConditions::Free,
             tags_all_content: false,
-            range_wait: RANGE_WAIT,
             reader_wait: READER_WAIT,
             client_has_fallback: false,
             is_optional: false,

@@ -110,6 +110,14 @@ impl Peer for Liar {
         Ok(Response::new(self.pieces(&wanted.collect::<Vec<_>>())))
     }
 
+    async fn await_chunk(
+        &self,
+        _: Request<v1::AwaitChunkRequest>,
+    ) -> Result<Response<v1::AwaitChunkReply>, Status> {
+        let hash = ChunkHash::from_chunk(b"truth").to_wire();
+        Ok(Response::new(v1::AwaitChunkReply { hash, is_declined: false }))
+    }
+
     async fn availability(
         &self,
         _: Request<v1::AvailabilityRequest>,

@@ -19,7 +19,6 @@ mod hostile;
 mod http2_calls;
 mod idle;
 mod interim;
-mod lazy_reads;
 mod metrics_cost;
 mod plain;
 mod poison;

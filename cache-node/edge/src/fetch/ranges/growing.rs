@@ -1,8 +1,10 @@
 //! Decides whether a client reads its range from an object that is still arriving, or gets it from
 //! the origin. The fill goes on in both cases.
+//!
+//! If the length is known, the fill decides (`sources/split_plan.rs`). Without a length it cannot
+//! request ranges, and the origin may still be writing them, so the client waits for a limited time.
 
 use std::ops::Range;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,15 +17,14 @@ use shoal_proto::limits::UNKNOWN_LENGTH_BYTES_MAX;
 use shoal_swarm::{Live, LiveEnd};
 use tokio::time::timeout;
 
+use crate::fetch::heap::on_heap;
 use crate::fetch::request::types::FetchRequest;
 use crate::fetch::response::body::stream_growing;
 
-/// Most bytes that a lazy snapshotter reads at once. SOCI's spans have a little over 4 MiB.
-const LAZY_READ_BYTES_MAX: u64 = 6 << 20;
-/// Parallel downloads divide a layer at multiples of this. Lazy reads follow its files instead.
-const DOWNLOAD_PART_UNIT: u64 = 1 << 20;
-/// How long a lazy read waits for a fill, and an open range for the end of a body of unknown length.
-const SHORT_WAIT: Duration = Duration::from_millis(500);
+/// How long a range waits for its bytes in a body of unknown length.
+const GROWTH_WAIT: Duration = Duration::from_secs(2);
+/// How long an open range waits for the end of such a body.
+const OPEN_END_WAIT: Duration = Duration::from_millis(500);
 
 impl FetchRequest {
     /// Whether the client can read its range of a growing object now or soon.
@@ -36,35 +37,7 @@ impl FetchRequest {
         let wanted = self.requested_ranges(length).unwrap_or_default();
         let Some(start) = wanted.iter().map(|range| range.start).max() else { return true };
         let chunk = (start / u64::from(live.head().chunk_size)) as u32;
-        let _reading = live.read();
-        let mut progress = live.watch();
-        let mut reached = pin!(progress.wait_for(|progress| {
-            progress.end.is_some() || live.has_chunk(chunk) || live.tail_from(chunk, 0).is_some()
-        }));
-        if timeout(SHORT_WAIT, &mut reached).await.is_ok() {
-            return true;
-        }
-        // The origin is no faster than a peer with the whole object, whether published or not.
-        let is_complete =
-            live.object().is_some() || live.chunk_count() == Some(live.known_in_order());
-        if self.is_lazy_read(live) {
-            if !is_complete {
-                return false;
-            }
-            live.note_read_position(chunk);
-        }
-        timeout(self.policy.range_wait.saturating_sub(SHORT_WAIT), reached).await.is_ok()
-    }
-
-    /// Whether the client reads a small part of a layer, and will probably read others later.
-    pub(crate) fn is_lazy_read(&self, live: &Live) -> bool {
-        let length = live.head().length.filter(|_| self.policy.digest.is_some());
-        length.and_then(|length| self.requested_ranges(length)).is_some_and(|wanted| {
-            let bytes: u64 = wanted.iter().map(|range| range.end - range.start).sum();
-            let is_download_part = bytes >= DOWNLOAD_PART_UNIT
-                && wanted.iter().all(|it| it.start % DOWNLOAD_PART_UNIT == 0);
-            (1..=LAZY_READ_BYTES_MAX).contains(&bytes) && !is_download_part
-        })
+        on_heap(|| live.wait_for_chunk(chunk)).await
     }
 
     /// Merges several ranges into one, because object stores answer a multi-range request with the
@@ -109,7 +82,7 @@ impl FetchRequest {
         }
         let range = if range::is_live(&range) { range.start..range.start + 1 } else { range };
         let is_open = range.end > UNKNOWN_LENGTH_BYTES_MAX;
-        let limit = if is_open { SHORT_WAIT } else { self.policy.range_wait };
+        let limit = if is_open { OPEN_END_WAIT } else { GROWTH_WAIT };
         let last = (range.end - 1).min(UNKNOWN_LENGTH_BYTES_MAX);
         let mut last_byte = stream_growing(Arc::clone(live), Some(last..last + 1));
         matches!(timeout(limit, last_byte.next()).await, Ok(Some(Ok(_))))

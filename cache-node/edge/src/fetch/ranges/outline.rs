@@ -5,8 +5,10 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::StreamExt;
+use futures::future::join_all;
 use http::header::{IF_MODIFIED_SINCE, IF_NONE_MATCH, SET_COOKIE};
 use http::{HeaderMap, Method, StatusCode};
 use shoal_http::caching::parts::{self, ObjectPart, PARTS_FROM_BYTES};
@@ -41,6 +43,8 @@ use crate::store::StoredObject;
 /// Maximum number of parts after a missing one that are looked up before requesting a range from
 /// the origin.
 const CHECKED_PARTS_MAX: u32 = 1024;
+/// How long a request for several parts waits to learn whether other nodes have some of them.
+const HOLDERS_WAIT: Duration = Duration::from_millis(250);
 
 /// The range that this node chose to request from the origin, as opposed to the client's.
 #[derive(Default)]
@@ -118,6 +122,50 @@ impl OriginFill<'_> {
         let mut checked = next..reads.end.min(next + CHECKED_PARTS_MAX).max(next);
         let end = checked.find(is_held).unwrap_or(reads.end.max(next));
         (part.range().start..(u64::from(end) * parts::PART_BYTES).min(part.total), locks)
+    }
+
+    /// Ends a request for several parts before the first one that another node holds. Only the parts
+    /// that its response would reserve are looked up; a range fill notices later ones itself.
+    pub(crate) async fn exclude_parts_of_peers(&mut self, headers: &mut HeaderMap) {
+        let inner = &self.job.inner;
+        let request = &self.job.request;
+        let Extent::Part { part, reads: Some(reads) } = &request.extent else { return };
+        let later = (part.number + 1..).take(self.chosen_range.later_parts.len());
+        let lookups = later.map(|number| {
+            let key =
+                ObjectPart { number, ..ObjectPart::clone(part) }.key(&inner.secret, &reads.whole);
+            inner.find_holders(&request.site, key)
+        });
+        let found = tokio::time::timeout(HOLDERS_WAIT, join_all(lookups)).await.unwrap_or_default();
+        let Some(missing) = found.iter().position(Option::is_some) else { return };
+        let range = part.range().start..part.range().end + missing as u64 * parts::PART_BYTES;
+        headers.extend(resume::headers(&part.whole(self.part_head(part, 0, 0)), &range));
+        self.chosen_range.later_parts.truncate(missing);
+        self.chosen_range.range = Some(range);
+    }
+
+    /// Requests the whole file instead of the client's range, if enough ranges have passed through.
+    pub(crate) fn widen_sampled_range(&mut self) -> bool {
+        if self.job.request.range.is_none() || !self.job.request.policy.verifies_headers {
+            return false;
+        }
+        let length = self.job.inner.sampled_files.lock().find_length(&self.job.key());
+        let is_whole = length.is_some_and(|length| self.decide_whole(length));
+        if is_whole {
+            self.job.request.extent = Extent::Whole;
+        }
+        is_whole
+    }
+
+    /// Assumes that the requests which wait for this flight want as much as its own client.
+    fn decide_whole(&self, length: u64) -> bool {
+        let bytes: u64 = self.job.request.ranges(length).iter().map(|it| it.end - it.start).sum();
+        let clients = self.job.flight.waiter_count()().max(1) as u64;
+        self.job.inner.sampled_files.lock().decide_whole(
+            &self.job.key(),
+            length,
+            bytes.saturating_mul(clients),
+        )
     }
 
     fn part_head(&self, part: &ObjectPart, fence_position: u64, response_ms: u64) -> ObjectHead {
@@ -345,8 +393,20 @@ impl OriginFill<'_> {
             let reason = "parts cannot be combined without a strong validator";
             return self.pass_range(classified.response, reason);
         }
+        let may_sample = total >= PARTS_FROM_BYTES
+            && self.job.request.site.parts != InParts::Off
+            && self.job.stale.is_none();
+        let is_sample = may_sample && !self.decide_whole(total);
         self.send_range_to_client(classified.response);
-        self.fetch_whole()
+        if !is_sample {
+            return self.fetch_whole();
+        }
+        self.job.inner.sampled_files.lock().count_passed(
+            self.job.key(),
+            total,
+            range.end - range.start,
+        );
+        FlightEnd::default().notify_followers(Reason::Gone, "a range passes through").into_step()
     }
 
     /// Passes a response through, and records that other ranges of this key will not be shared
@@ -431,6 +491,6 @@ async fn split_into_parts(rest: &RemainingRange, classified: ClassifiedResponse)
     range_fill.start().await;
     let RemainingRange { inner, request, whole, .. } = rest.clone();
     let whole =
-        Assembly { fetcher: Fetcher { inner }, request, head: Arc::new(whole), current_part };
+        Assembly { current_part, ..Assembly::new(&Fetcher { inner }, &request, Arc::new(whole)) };
     Box::pin(before.chain(whole.stream(complete)).chain(after))
 }

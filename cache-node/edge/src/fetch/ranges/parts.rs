@@ -2,15 +2,17 @@
 //! ([`parts`]); each part is looked up, pulled, followed or filled like any other object.
 //!
 //! If the first part belongs to another version, the response restarts before the client has
-//! received anything. If a later part does, the response is aborted.
+//! received anything. For a range, that also holds for the next few parts. If a later part does, a
+//! range is aborted, and a whole download continues in `changed_tag.rs`.
 
 use std::ops::Range;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures::future::{BoxFuture, ready};
+use futures::future::{BoxFuture, FutureExt, ready};
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use http::Method;
+use parking_lot::Mutex;
 use shoal_http::caching::directives::RequestDirectives;
 use shoal_http::caching::parts::{self, ObjectPart};
 use shoal_http::config::options::InParts;
@@ -27,6 +29,7 @@ use crate::fetch::response::fetched::{Fetched, FetchedObject};
 use crate::fetch::response::found::{FoundObject, LookupResult};
 use crate::fetch::{FetchParts, Fetcher, FetcherState};
 use crate::membership::placement;
+use crate::metrics::ResponseSource;
 use crate::trace;
 
 /// Parts that are looked up ahead of the client.
@@ -52,6 +55,11 @@ impl FetchRequest {
     /// The requested ranges, or a single range for the whole object.
     pub(crate) fn ranges(&self, length: u64) -> Vec<Range<u64>> {
         self.requested_ranges(length).unwrap_or_else(|| vec![0..length; 1])
+    }
+
+    /// Whether the request may fetch the object anew if its parts are outdated.
+    pub(super) fn may_refetch(&self) -> bool {
+        self.fallback.is_none() && self.signed_range.is_none() && !self.client.only_if_cached
     }
 
     /// A request for one part of the object.
@@ -84,6 +92,8 @@ pub(crate) struct Assembly {
     pub(crate) head: Arc<ObjectHead>,
     /// The part that the client is currently reading.
     pub(crate) current_part: Arc<watch::Sender<u32>>,
+    /// Parts that were found before the response began. A second lookup would count as another use.
+    pub(super) found_parts: Arc<Mutex<Vec<(ObjectPart, FoundObject)>>>,
 }
 
 impl Fetcher {
@@ -103,14 +113,12 @@ impl Fetcher {
         }
         let head = Arc::new(parts::whole(outline.head()));
         let length = head.length.unwrap_or(0);
-        let (mut tier, mut lookup) = (outline.tier, outline.lookup);
+        let mut tier = outline.tier;
+        let mut lookup = outline.lookup;
         let whole = Assembly::new(self, request, head.clone());
         if let (Some(first), &Method::GET) = (request.ranges(length).first(), &request.method) {
             let numbers = parts::covering(first);
-            let may_refetch = request.avoid.is_none()
-                && request.fallback.is_none()
-                && request.signed_range.is_none()
-                && !request.client.only_if_cached;
+            let may_refetch = request.avoid.is_none() && request.may_refetch();
             if may_refetch && lookup == Lookup::Hit && !whole.has_part(numbers.start, first) {
                 let stored = outline.wait_until_stored().await?;
                 if self.inner.has_newer_on_peers(&stored).await {
@@ -118,13 +126,19 @@ impl Fetcher {
                 }
             }
             whole.current_part.send_replace(numbers.start);
-            let (_, part) =
-                whole.find_part(numbers.start, first, whole.read_progress(numbers.end)).await?;
-            if lookup == Lookup::Hit {
-                (tier, lookup) = (part.tier, part.lookup);
+            let part = whole.find_first_parts(first).await?;
+            // The outline's source matters only if the origin has sent or confirmed it.
+            let is_from_peer = matches!(tier, ResponseSource::Peer)
+                && matches!(lookup, Lookup::Miss | Lookup::Collapsed | Lookup::Replaced);
+            if lookup == Lookup::Hit || is_from_peer {
+                tier = part.tier;
+                lookup = part.lookup;
             }
         }
-        let body = move |range: Option<_>| whole.clone().stream(range.unwrap_or(0..length));
+        let outline = outline.clone();
+        let body = move |range: Option<_>| {
+            whole.clone().stream_to_client(range.unwrap_or(0..length), outline.clone())
+        };
         Ok(Fetched::Object(FetchedObject::new(head, tier, lookup, body)))
     }
 }
@@ -133,7 +147,7 @@ impl Assembly {
     /// Creates an assembly for a client that has not read any part yet.
     pub(crate) fn new(fetcher: &Fetcher, request: &FetchRequest, head: Arc<ObjectHead>) -> Self {
         let (fetcher, request) = (fetcher.clone(), request.clone());
-        Self { fetcher, request, head, current_part: Arc::default() }
+        Self { fetcher, request, head, current_part: Arc::default(), found_parts: Arc::default() }
     }
 
     /// How far the client reads; `end` is one past its last part. Returns `None` if nodes fill the
@@ -145,6 +159,37 @@ impl Assembly {
             end,
             at: self.current_part.subscribe(),
         })
+    }
+
+    /// Finds the first part of a response. For a range, it also finds the next missing parts, until
+    /// the origin has confirmed the version by sending one. Returns the last part that it found.
+    async fn find_first_parts(&self, range: &Range<u64>) -> Result<FoundObject> {
+        let numbers = parts::covering(range);
+        let reads = self.read_progress(numbers.end);
+        let (part, mut last) = self.find_part(numbers.start, range, reads.clone()).await?;
+        self.found_parts.lock().push((part, last.clone()));
+        if Some(range.end - range.start) == self.head.length || !self.request.may_refetch() {
+            return Ok(last);
+        }
+        // With `parts = "all"`, the first part may be from the same response as the outline.
+        let mut is_confirmed = reads.is_some() && matches!(last.tier, ResponseSource::Origin);
+        for number in numbers.skip(1).take(PARTS_AHEAD) {
+            if is_confirmed || self.has_part(number, range) {
+                continue;
+            }
+            let (part, found) = self.find_part(number, range, reads.clone()).await?;
+            self.found_parts.lock().push((part, found.clone()));
+            is_confirmed = matches!(found.tier, ResponseSource::Origin);
+            last = found;
+        }
+        Ok(last)
+    }
+
+    fn take_found_part(&self, number: u32) -> Option<(ObjectPart, FoundObject)> {
+        let mut found = self.found_parts.lock();
+        let index =
+            found.iter().position(|(part, _)| part.number == number && part.cut.is_none())?;
+        Some(found.swap_remove(index))
     }
 
     /// Whether the part with this number is stored here, whole or cut to `wanted`.
@@ -237,7 +282,10 @@ impl Assembly {
         reads: Option<ReadProgress>,
         range: Range<u64>,
     ) -> Result<BodyStream, BodyError> {
-        let (part, found) = self.find_part(number, &range, reads).await.map_err(BodyError::new)?;
+        let (part, found) = match self.take_found_part(number) {
+            Some(found) => found,
+            None => self.find_part(number, &range, reads).await.map_err(BodyError::new)?,
+        };
         let bytes = part.range();
         let within = |at: u64| at.clamp(bytes.start, bytes.end) - bytes.start;
         let request = self.request.for_part(&self.fetcher.inner, part, None);
@@ -263,14 +311,14 @@ impl Assembly {
         let fetched = stream::iter(own).map(move |number| {
             let (whole, read) = (self.clone(), read.clone());
             async move {
-                // The reader handles errors when it reaches the part.
-                if read.strong_count() > 0
-                    && let Ok((_, found)) = whole.find_part(number, &(0..u64::MAX), None).await
-                {
+                if read.strong_count() > 0 {
+                    let (_, found) = whole.find_part(number, &(0..u64::MAX), None).await?;
                     drop(found.wait_until_stored().await);
                 }
+                Ok::<(), FetchError>(())
             }
         });
-        Box::pin(fetched.buffer_unordered(OWN_PARTS_AT_ONCE).for_each(|()| async {}))
+        // The reader handles an error when it reaches that part. Later parts would fail too.
+        Box::pin(fetched.buffer_unordered(OWN_PARTS_AT_ONCE).try_collect::<()>().map(drop))
     }
 }

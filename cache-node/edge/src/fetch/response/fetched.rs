@@ -106,7 +106,7 @@ impl BodySource {
     }
 }
 
-pub(super) fn continue_after_error(
+pub(crate) fn continue_after_error(
     first: BodyStream,
     range: Range<u64>,
     rest: BodyRest,

@@ -10,7 +10,8 @@ use shoal_http::caching::{parts, serve};
 use shoal_proto::{Freshness, Manifest, ObjectHead};
 use shoal_swarm::{Live, LiveEnd, Loan};
 
-use super::body::{self, StoredBody};
+use super::ahead::stream_from_fill;
+use super::body::StoredBody;
 use super::fetched::{BodySource, FetchedObject};
 use super::lent_body::LentBody;
 use super::missing_chunks::ChunkFetcher;
@@ -234,7 +235,7 @@ impl FoundObject {
                 }
                 let lookup = if live.is_storing() { lookup } else { Lookup::NotStored };
                 FetchedObject::new(head, tier, lookup, move |range| {
-                    body::stream_growing(live.clone(), range)
+                    stream_from_fill(live.clone(), range)
                 })
             }
         }

@@ -4,20 +4,20 @@
 //!
 //! Readers are this node's clients, and nodes that follow the fill for their own clients. A node
 //! that takes a copy counts as a reader only once it has a client. Fills that no client started,
-//! such as background validations, always continue, and so do those that a lazy pull started.
+//! such as background validations, always continue, and so do those that a range of content with a
+//! digest started: such content is stored only as a whole, and its other ranges will be read too.
 
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::{FutureExt, StreamExt};
 
 use shoal_http::caching::serve::is_ever_fresh;
 use shoal_http::message::resume::is_nearly_complete;
-use shoal_proto::ChunkHash;
-use shoal_proto::limits::UNKNOWN_LENGTH_BYTES_MAX;
-use shoal_swarm::{Live, Tail};
+use shoal_proto::ObjectHead;
+use shoal_proto::limits::SMALL_OBJECT_BYTES_MAX;
+use shoal_swarm::{BodyWriter, Live};
 
 use super::to_owner::ObjectPublisher;
 use crate::copies::is_sent_inline;
@@ -40,7 +40,10 @@ pub(crate) type BodyEnd = Result<u64, String>;
 impl FlightJob {
     /// Stores a body that this node has made, and ends the flight.
     pub(crate) async fn store_body(&mut self, partial: Arc<PartialObject>, body: BodyStream) {
-        let last = self.fill_with_body(partial, body).await;
+        let live = self.expose_growing(partial);
+        let body = self.request.verified(body, live.head());
+        let body_end = self.write_body(&live, body, 0..u64::MAX).await;
+        let last = self.finish_fill(&live, body_end).await;
         self.finish(last).await;
     }
 
@@ -55,9 +58,28 @@ impl FlightJob {
         if !has_arrived {
             body = self.remaining_range(&live, 0..u64::MAX).resumable(body, Some(&live));
         }
-        let body = self.request.verified(body, live.head());
-        let body_end = self.write_body(&live, body, 0..u64::MAX).await;
+        let body_end = self.write_rest(&live, body, 0).await;
         self.finish_fill(&live, body_end).await
+    }
+
+    /// Writes the origin's bytes from `start` to the object's end, and verifies the whole object.
+    pub(super) async fn write_rest(
+        &self,
+        live: &Arc<Live>,
+        body: BodyStream,
+        start: u64,
+    ) -> BodyEnd {
+        if let Some(length) = live.head().length
+            && length.saturating_sub(start) > SMALL_OBJECT_BYTES_MAX
+            && live.is_storing()
+        {
+            return on_heap(|| self.write_in_segments(live, body, start, length)).await;
+        }
+        let body = match start {
+            0 => self.request.verified(body, live.head()),
+            _ => on_heap(|| self.request.verify_rest(live, start, body)).await?,
+        };
+        self.write_body(live, body, start..u64::MAX).await
     }
 
     /// Makes a body from the origin available to readers on this and other nodes.
@@ -114,23 +136,46 @@ impl FlightJob {
         mut body: BodyStream,
         part: Range<u64>,
     ) -> BodyEnd {
-        let size = live.head().chunk_size as usize;
-        let (live, tail) = (live.clone(), live.open_tail());
-        let mut writer = ChunkWriter { live, tail, size, position: part.start };
-        while let Some(piece) = body.next().await {
-            writer.write(piece.map_err(|error| error.to_string())?).await?;
-            if writer.position > part.end {
-                return Err("the origin sent more than was requested".to_owned());
-            }
-            if !self.should_continue(&writer.live, writer.position).await {
-                writer.live.give_up(UNREAD);
-                return Err(UNREAD.to_owned());
-            }
+        let mut writer = live.open_writer(part.start);
+        if let Err(reason) = self.write_pieces(live, &mut body, &mut writer, part.end).await {
+            writer.settle().await?;
+            return Err(reason);
         }
         // Let readers run first: on a busy CPU, storing the last bytes would delay the response.
         tokio::task::yield_now().await;
-        writer.flush().await?;
-        Ok(writer.position)
+        writer.finish().await
+    }
+
+    async fn write_pieces(
+        &self,
+        live: &Live,
+        body: &mut BodyStream,
+        writer: &mut BodyWriter,
+        end: u64,
+    ) -> Result<(), String> {
+        while let Some(piece) = body.next().await {
+            writer.write(piece.map_err(|error| error.to_string())?).await?;
+            let position = writer.position();
+            if position > end {
+                return Err("the origin sent more than was requested".to_owned());
+            }
+            self.require_reader(live, position).await?;
+        }
+        Ok(())
+    }
+
+    /// Ends the growing object if the fill should not continue.
+    pub(super) async fn require_reader(&self, live: &Live, received: u64) -> Result<(), String> {
+        if self.should_continue(live, received).await {
+            return Ok(());
+        }
+        live.give_up(UNREAD);
+        Err(UNREAD.to_owned())
+    }
+
+    fn is_for_range_with_digest(&self, head: &ObjectHead) -> bool {
+        let ranges = head.length.and_then(|length| self.request.requested_ranges(length));
+        ranges.is_some_and(|ranges| !ranges.is_empty()) && self.request.has_digest(head)
     }
 
     /// Whether the fill should continue. If it has no reader, waits a grace period for one.
@@ -139,7 +184,7 @@ impl FlightJob {
         if live.readers() > 0
             || !(self.serves_client() || is_read_copy)
             || is_nearly_complete(received, live.head().length)
-            || self.request.is_lazy_read(live)
+            || self.is_for_range_with_digest(live.head())
         {
             return true;
         }
@@ -174,52 +219,4 @@ fn peek_body(body: BodyStream, length: Option<u64>) -> (BodyStream, bool) {
     let first = body.as_mut().peek().now_or_never().flatten();
     let has_arrived = matches!(first, Some(Ok(piece)) if Some(piece.len() as u64) == length);
     (body, has_arrived)
-}
-
-struct ChunkWriter {
-    live: Arc<Live>,
-    tail: Tail,
-    size: usize,
-    position: u64,
-}
-
-impl ChunkWriter {
-    async fn write(&mut self, mut piece: Bytes) -> Result<(), String> {
-        while !piece.is_empty() {
-            let chunk = u32::try_from(self.position / self.size as u64)
-                .map_err(|_| "longer than an object may be".to_owned())?;
-            let room = self.size - (self.position % self.size as u64) as usize;
-            let part = piece.split_to(room.min(piece.len()));
-            self.position += part.len() as u64;
-            if self.position > UNKNOWN_LENGTH_BYTES_MAX.max(self.live.head().length.unwrap_or(0)) {
-                return Err("longer than an object may be".to_owned());
-            }
-            self.tail.push(chunk, &part);
-            if part.len() == room {
-                self.store(chunk).await?;
-            }
-        }
-        Ok(())
-    }
-
-    async fn flush(&mut self) -> Result<(), String> {
-        let rest = self.position % self.size as u64;
-        if rest == 0 {
-            return Ok(());
-        }
-        self.store((self.position / self.size as u64) as u32).await
-    }
-
-    async fn store(&self, chunk: u32) -> Result<(), String> {
-        let data = self.tail.bytes(chunk);
-        let hash = ChunkHash::from_chunk(&data);
-        // A previous filler, now lost, may have announced this chunk's hash.
-        if self.live.known_hash(chunk).is_some_and(|known| known != hash) {
-            return Err("the origin has another version of the object now".to_owned());
-        }
-        if self.live.has_chunk(chunk) {
-            return Ok(());
-        }
-        self.live.pass_chunk(chunk, data, hash).await.map_err(|error| error.to_string())
-    }
 }

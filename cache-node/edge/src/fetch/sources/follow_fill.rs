@@ -95,6 +95,7 @@ impl<'a> FillFollower<'a> {
                 FillEvent::Members { growth, others } => {
                     let Some(live) = self.large_growing_object() else { continue };
                     live.set_growth(growth);
+                    live.set_filler(&self.job.inner.peers, &filler.node);
                     self.job.inner.fills.register_growing(&live);
                     let gathering =
                         self.job.inner.gatherer.follow(&filler.node, &live, others, events);

@@ -86,6 +86,9 @@ impl OriginFill<'_> {
         &mut self,
     ) -> Result<ClassifiedResponse, FetchError> {
         let mut extra = self.choose_headers();
+        if self.job.request.part().is_some() {
+            on_heap(|| self.exclude_parts_of_peers(&mut extra)).await;
+        }
         // A passed-through response must satisfy the client's preconditions.
         for name in [IF_MATCH, IF_UNMODIFIED_SINCE] {
             if let Some(condition) = self.job.request.conditions.get(&name) {
@@ -164,6 +167,7 @@ impl OriginFill<'_> {
         }
         // Content with a digest is fetched whole, whatever range or version the client wants.
         let shared = self.job.request.policy.digest.is_some()
+            || self.widen_sampled_range()
             || self.job.inner.recent.lock().is_shared(clock::unix_ms(), &self.job.request.key);
         if shared || self.job.request.conditions.is_empty() {
             self.choose_range()

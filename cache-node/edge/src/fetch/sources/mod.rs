@@ -24,6 +24,8 @@
 //! | `failure` | ends a flight whose origin fails |
 //! | `withdrawal` | removes all copies of what guests no longer get |
 //! | `fill_body` | moves a body from the origin into a growing object |
+//! | `split_fill` | fills an object over several connections |
+//! | `split_plan` | PURE: when a fill opens another connection, and for which chunks |
 //! | `resume_fill` | completes an object whose filler was lost |
 //! | `replacement` | replaces an incomplete object that the origin has changed |
 //! | `verify` | compares bodies with their digests |
@@ -45,6 +47,8 @@ mod receive;
 mod replacement;
 pub(super) mod resume_fill;
 pub(super) mod slow_peers;
+pub(super) mod split_fill;
+mod split_plan;
 pub(super) mod stale_copies;
 pub(super) mod to_owner;
 pub(super) mod validate;

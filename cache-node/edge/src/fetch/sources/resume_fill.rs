@@ -86,11 +86,6 @@ impl FlightJob {
         if range.is_empty() {
             return Ok(range.end);
         }
-        // Readers must not get the last bytes before the whole object is verified.
-        let length = live.head().length.unwrap_or(u64::MAX);
-        let beginning =
-            self.request.hash_beginning(live, if range.end < length { 0 } else { range.start });
-        let beginning = beginning.await?;
         let (continues, response) =
             self.remaining_range(live, range.clone()).request_with_retries().await?;
         let from = match continues {
@@ -100,10 +95,9 @@ impl FlightJob {
                 return Err("the origin has another version of the object now".to_owned());
             }
         };
-        let mut body =
-            self.remaining_range(live, from.clone()).resumable(response.body, Some(live));
-        if from.end >= length {
-            body = self.request.verify_rest(live.head(), from.start, beginning, body);
+        let body = self.remaining_range(live, from.clone()).resumable(response.body, Some(live));
+        if from.end >= live.head().length.unwrap_or(u64::MAX) {
+            return self.write_rest(live, body, from.start).await;
         }
         self.write_body(live, body, from).await
     }
@@ -118,10 +112,6 @@ impl FlightJob {
         let Some(holders) = slow_holders else { return on_heap(|| self.resume(live)).await };
         let end = live.head().length.unwrap_or(u64::MAX);
         let stored_bytes = u64::from(live.chunks_in_order()) * u64::from(live.head().chunk_size);
-        let beginning = match self.request.hash_beginning(&live, stored_bytes.min(end)).await {
-            Ok(beginning) => beginning,
-            Err(reason) => return self.finish_fill(&live, Err(reason)).await,
-        };
         let rest = self.remaining_range(&live, stored_bytes.min(end)..end);
         let result = tokio::time::timeout(ORIGIN_DEADLINE, rest.request()).await;
         let (from, body) = match result {
@@ -138,8 +128,7 @@ impl FlightJob {
         live.take_over(self.lease.map(|lease| lease.id));
         self.entry.live(live.clone());
         let body = self.remaining_range(&live, from.clone()).resumable(body, Some(&live));
-        let body = self.request.verify_rest(live.head(), from.start, beginning, body);
-        let body_end = self.write_body(&live, body, from).await;
+        let body_end = self.write_rest(&live, body, from.start).await;
         self.finish_fill(&live, body_end).await
     }
 }

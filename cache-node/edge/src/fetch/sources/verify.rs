@@ -4,8 +4,8 @@
 //! so a wrong body is never stored, published or delivered completely. Parts cannot be verified, so
 //! content with a digest is never stored in parts.
 //!
-//! A request for one range of such content therefore fetches all of it. A range far ahead of the
-//! fill waits up to 20 s, and then comes from the origin.
+//! A body that arrives in several ranges is hashed in order from its growing object, while
+//! `split_fill.rs` withholds one chunk.
 
 use std::sync::Arc;
 
@@ -19,10 +19,22 @@ use shoal_http::site::Site;
 use shoal_http::upstream::RequestPolicy;
 use shoal_proto::ObjectHead;
 use shoal_swarm::Live;
+use tokio::sync::watch;
 
 use crate::fetch::request::types::{BodyError, BodyStream, FetchRequest, OriginResponse};
 use crate::fetch::response::body;
 use crate::origin::OriginError;
+use crate::tasks;
+
+/// The bytes of a growing object that one blocking task hashes.
+const HASH_BATCH_BYTES: u32 = 1024 * 1024;
+
+/// The chunk that nobody gets before its object is verified.
+pub(super) struct WithheldChunk {
+    pub(super) index: u32,
+    /// `None` until it has arrived.
+    pub(super) data: Option<Bytes>,
+}
 
 struct VerifyingBody {
     body: BodyStream,
@@ -80,7 +92,7 @@ pub(crate) fn verify_passed(
 
 impl FetchRequest {
     /// The digests that a whole body with this head must have.
-    fn digests(&self, head: &ObjectHead) -> Vec<Sha256> {
+    pub(super) fn list_digests(&self, head: &ObjectHead) -> Vec<Sha256> {
         if self.part().is_some() {
             Vec::new()
         } else {
@@ -96,7 +108,7 @@ impl FetchRequest {
     /// Wraps a whole body so that it fails before its end if it does not match the digests in the
     /// URL and the head.
     pub(crate) fn verified(&self, body: BodyStream, head: &ObjectHead) -> BodyStream {
-        verified(&self.site, self.digests(head), body, head.length)
+        verified(&self.site, self.list_digests(head), body, head.length)
     }
 
     /// Verifies an empty body at once: its head alone would be a complete response.
@@ -109,35 +121,91 @@ impl FetchRequest {
             .map_err(|error| OriginError::Malformed { origin: self.site.origin(), reason: error.0 })
     }
 
-    /// Hashes the bytes of a growing object before `end`, if it has a digest. Waits for missing ones.
-    pub(crate) async fn hash_beginning(
+    /// Wraps the bytes of a growing object from `start` on, so that they fail before their end if the
+    /// whole object does not match its digests. Waits for missing bytes before `start`.
+    pub(super) async fn verify_rest(
         &self,
         live: &Arc<Live>,
-        end: u64,
-    ) -> Result<Context, String> {
-        let mut hash = Context::new(&SHA256);
-        if end > 0 && !self.digests(live.head()).is_empty() {
-            let mut body = body::stream_growing(Arc::clone(live), Some(0..end));
-            while let Some(piece) = body.next().await {
-                hash.update(&piece.map_err(|error| error.to_string())?);
-            }
+        start: u64,
+        rest: BodyStream,
+    ) -> Result<BodyStream, String> {
+        let digests = self.list_digests(live.head());
+        if digests.is_empty() {
+            return Ok(rest);
         }
-        Ok(hash)
+        let mut hash = Context::new(&SHA256);
+        let mut beginning = body::stream_growing(Arc::clone(live), Some(0..start));
+        while let Some(piece) = beginning.next().await {
+            hash.update(&piece.map_err(|error| error.to_string())?);
+        }
+        let left = live.head().length.map(|length| length.saturating_sub(start));
+        Ok(verified_after(hash, &self.site, digests, rest, left))
     }
 
-    /// Wraps the bytes of a growing object from `start` on, so that they fail before their end if the
-    /// whole object does not match its digests. `beginning` is the hash of the bytes before them.
-    pub(crate) fn verify_rest(
+    /// Hashes a growing object of known length as its chunks arrive, and releases the withheld chunk
+    /// if the object matches its digests.
+    pub(super) async fn verify_growing(
         &self,
-        head: &ObjectHead,
-        start: u64,
-        beginning: Context,
-        body: BodyStream,
-    ) -> BodyStream {
-        let hash = if start == 0 { Context::new(&SHA256) } else { beginning };
-        let left = head.length.map(|length| length.saturating_sub(start));
-        verified_after(hash, &self.site, self.digests(head), body, left)
+        live: &Live,
+        withheld: &watch::Sender<Option<WithheldChunk>>,
+    ) -> Result<(), String> {
+        let digests = self.list_digests(live.head());
+        if digests.is_empty() {
+            return Ok(());
+        }
+        let count = live.chunk_count().unwrap_or(0);
+        let batch_chunks = HASH_BATCH_BYTES.div_ceil(live.head().chunk_size);
+        let position = live.begin_waiting(0);
+        let mut hash = Context::new(&SHA256);
+        let mut batch: Vec<Bytes> = Vec::new();
+        let mut next = 0;
+        while next < count || !batch.is_empty() {
+            let chunks = next..count.min(next + batch_chunks);
+            next = chunks.end;
+            let hashing = tasks::blocking("digest", move || {
+                batch.iter().for_each(|chunk| hash.update(chunk));
+                hash
+            });
+            let reading = async {
+                let mut read = Vec::new();
+                for index in chunks {
+                    position.advance(index);
+                    read.push(read_when_arrived(live, withheld, index).await?);
+                }
+                Ok::<_, String>(read)
+            };
+            let (hashed, read) = tokio::join!(hashing, reading);
+            hash = hashed.map_err(|error| error.to_string())?;
+            batch = read?;
+        }
+        check(&digests, self.site.name(), hash).map_err(|error| error.to_string())?;
+        withheld.send_replace(None);
+        Ok(())
     }
+}
+
+async fn read_when_arrived(
+    live: &Live,
+    withheld: &watch::Sender<Option<WithheldChunk>>,
+    index: u32,
+) -> Result<Bytes, String> {
+    let mut progress = live.watch();
+    let mut offers = withheld.subscribe();
+    while !live.has_chunk(index) {
+        let offered =
+            offers.borrow().as_ref().filter(|it| it.index == index).and_then(|it| it.data.clone());
+        if let Some(data) = offered {
+            return Ok(data);
+        }
+        if live.end().is_some() {
+            return Err("the object ended before it was verified".to_owned());
+        }
+        tokio::select! {
+            _ = progress.changed() => {}
+            _ = offers.changed() => {}
+        }
+    }
+    live.read_chunk(index).await.map_err(|error| error.to_string())
 }
 
 impl VerifyingBody {
