@@ -23,6 +23,7 @@ pub(super) struct BenchConnection {
     sender: SendRequest<Full<Bytes>>,
     /// The Host header of requests.
     host: String,
+    is_closing: bool,
 }
 
 impl BenchConnection {
@@ -43,7 +44,12 @@ impl BenchConnection {
             handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
         // Connection errors also reach the pending request.
         Tasks::new().spawn("connection", async move { drop(connection.await) });
-        Ok(Self { sender, host })
+        Ok(Self { sender, host, is_closing: false })
+    }
+
+    /// Whether the server keeps the connection open after its last response.
+    pub(super) fn is_reusable(&self) -> bool {
+        !self.is_closing
     }
 
     /// Requests `path`, and returns the response with its body unread.
@@ -69,7 +75,10 @@ impl BenchConnection {
         let request = request.header(header::HOST, &self.host).body(Full::new(body));
         let request = request.map_err(io::Error::other)?;
         self.sender.ready().await.map_err(io::Error::other)?;
-        self.sender.send_request(request).await.map_err(io::Error::other)
+        let response = self.sender.send_request(request).await.map_err(io::Error::other)?;
+        self.is_closing =
+            response.headers().get(header::CONNECTION).is_some_and(|it| it == "close");
+        Ok(response)
     }
 
     /// Fetches the whole page at `path`, with a POST of `body` if there is one. Any status other

@@ -52,6 +52,9 @@ pub(super) async fn send_requests(
                 let due = Duration::from_secs_f64(number as f64 / rate);
                 sleep(due.saturating_sub(clock.now())).await;
             }
+            if !connection.is_reusable() {
+                connection = BenchConnection::open_with_host(*edge, "localhost").await?;
+            }
             let path = plan.path(request);
             let fetch = fetch_checked(&mut connection, &content, &path, request);
             let fetched = timeout(RESPONSE_DEADLINE, fetch).await.map_err(Error::from).flatten();
