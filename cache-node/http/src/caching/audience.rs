@@ -112,12 +112,15 @@ impl ClientCredentials {
 
     /// A hash that tells users apart; `None` for a guest.
     pub fn hash_user(&self, headers: &HeaderMap) -> Option<[u8; 32]> {
+        if self.is_empty() {
+            return None;
+        }
         let mut hasher = blake3::Hasher::new();
         for name in &self.0 {
             add_part(&mut hasher, name.as_ref());
             headers.get_all(name).iter().for_each(|line| add_part(&mut hasher, line.as_bytes()));
         }
-        (!self.is_empty()).then(|| *hasher.finalize().as_bytes())
+        Some(*hasher.finalize().as_bytes())
     }
 }
 

@@ -1,8 +1,8 @@
 //! PURE. Looks up names in `known_names.txt`: what browsers, CDNs, proxies, tracers and
 //! analytics scripts add to requests.
 //!
-//! Hits look up every cookie, so a lookup is one binary search. That needs the table's rule that no
-//! name begins with the fixed start of a pattern.
+//! Hits look up every cookie if their site's rules name `@analytics`, so a lookup is one binary search.
+//! That needs the table's rule that no name begins with the fixed start of a pattern.
 
 use std::sync::LazyLock;
 

@@ -43,7 +43,10 @@ pub(crate) fn is_selector(name: &HeaderName) -> bool {
 
 /// Whether only the store can answer a request. Some SDKs also send disabled options.
 pub(crate) fn needs_store(headers: &HeaderMap) -> bool {
-    headers.iter().any(|(name, value)| is_selector(name) && value != "false")
+    // Every hit comes here twice, so most names must fail at their first byte.
+    let mut selectors =
+        headers.keys().filter(|name| name.as_str().starts_with('x') && is_selector(name));
+    selectors.any(|name| headers.get_all(name).iter().any(|value| value != "false"))
 }
 
 /// Replaces the headers of a read that the cache can do without, unless a signature covers them.
