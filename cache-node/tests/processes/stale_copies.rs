@@ -1,15 +1,15 @@
-//! Tests stale small objects that are on other nodes than the one that a client asks.
+//! Tests stale objects that are on other nodes than the one that a client asks.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::atomic::{AtomicU16, AtomicUsize, Ordering};
+use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
 use serde_json::json;
 use tempfile::TempDir;
 
 use crate::common::{
-    Cluster, ClusterSetup, Process, Reply, ScriptedOrigin, Site, answer, share_cluster, until,
-    wide_turn,
+    Cluster, ClusterSetup, Process, Reply, ScriptedOrigin, Site, answer, generate_bytes,
+    share_cluster, until, wide_turn,
 };
 
 const LIFETIME_S: u64 = 2;
@@ -223,4 +223,90 @@ fn a_nodes_first_request_in_an_outage_finds_the_second_variant() {
     }
     wait_until_stale();
     read_all_in("de", 2, "outage");
+}
+
+/// Bodies that come with their manifest, in an owner's one message, and in chunks.
+const LENGTHS: [usize; 3] = [20_000, 600_000, 2 << 20];
+
+/// Stale files with weak validators, which node 0 has fetched while node 2 took no copies.
+struct SizedFiles {
+    cluster: Cluster,
+    /// The origin answers only while it can read this.
+    gate: Arc<RwLock<()>>,
+    bodies: Arc<AtomicUsize>,
+    validations: Arc<AtomicUsize>,
+    _folder: TempDir,
+}
+
+impl SizedFiles {
+    fn start(directive: &'static str) -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let gate = Arc::new(RwLock::new(()));
+        let bodies = Arc::new(AtomicUsize::new(0));
+        let validations = Arc::new(AtomicUsize::new(0));
+        let shared = (Arc::clone(&gate), Arc::clone(&bodies), Arc::clone(&validations));
+        let origin = ScriptedOrigin::start(move |request, out| {
+            let (gate, bodies, validations) = &shared;
+            let _open = gate.read();
+            let lines =
+                |age: u64| format!("Cache-Control: max-age={age}, {directive}\r\nETag: W/\"1\"");
+            if request.header("if-none-match").is_empty() {
+                bodies.fetch_add(1, Ordering::SeqCst);
+                let body = generate_bytes(request.target[1..].parse().unwrap(), 1);
+                answer(request, out, 200, &lines(LIFETIME_S), &body)
+            } else {
+                validations.fetch_add(1, Ordering::SeqCst);
+                answer(request, out, 304, &lines(600), b"")
+            }
+        });
+        let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 3).start();
+        let files = Self { cluster, gate, bodies, validations, _folder: folder };
+        assert_eq!(files.cluster.control("node-2", &["drain"]).code, Some(0));
+        files.read_all(0);
+        until("the index lists all files", Duration::from_secs(30), || {
+            (files.cluster.metric("super-0", "shoal_index_heads") >= LENGTHS.len() as f64)
+                .then_some(())
+        });
+        wait_until_stale();
+        assert_eq!(files.cluster.control("node-2", &["drain", "--cancel"]).code, Some(0));
+        files
+    }
+
+    fn read_all(&self, node: usize) {
+        for length in LENGTHS {
+            let reply = self.cluster.edge(node).get(&format!("/{length}")).unwrap();
+            assert!(reply.body == generate_bytes(length, 1), "{:?}", reply.head);
+        }
+    }
+
+    /// The origin's bodies and validations.
+    fn count(&self) -> [usize; 2] {
+        [&self.bodies, &self.validations].map(|count| count.load(Ordering::SeqCst))
+    }
+}
+
+#[test]
+fn a_peers_stale_copy_of_any_size_costs_one_validation() {
+    let _turn = wide_turn();
+    let files = SizedFiles::start("public");
+    for node in [2, 1, 0] {
+        files.read_all(node);
+        assert_eq!(files.count(), [LENGTHS.len(); 2], "after node {node}");
+    }
+}
+
+#[test]
+fn every_node_serves_a_stale_copy_of_any_size_while_it_is_validated() {
+    let _turn = wide_turn();
+    // In the second order, node 2 finds the validations of node 0 under way.
+    for nodes in [&[2][..], &[0, 2, 1]] {
+        let files = SizedFiles::start("stale-while-revalidate=600");
+        let closed = files.gate.write().unwrap();
+        nodes.iter().for_each(|node| files.read_all(*node));
+        drop(closed);
+        until("all files are validated", Duration::from_secs(30), || {
+            (files.count()[1] >= LENGTHS.len()).then_some(())
+        });
+        assert_eq!(files.count()[0], LENGTHS.len());
+    }
 }

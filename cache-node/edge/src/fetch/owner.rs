@@ -91,6 +91,9 @@ impl FetcherState {
             self.publish_without_tier(&object);
             return Some(());
         }
+        if !object.has_body() {
+            return None;
+        }
         // A new version takes the room of the old one.
         let priority = if is_known { Priority::EvictAnything } else { decode_priority(kind) };
         let room = self.copy_room.promise(object.manifest.length(), priority).await?;

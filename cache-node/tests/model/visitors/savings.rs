@@ -83,7 +83,9 @@ impl KnownCopy<'_> {
         let is_fresh = age.most < terms.lifetime && (is_local || asks_peers(log, call));
         checks.require(FRESH, call, is_fresh.then_some(is_reused && own.is_none()));
 
-        let is_expired = is_local && age.least >= terms.lifetime && !log.may_meet_stale_fill(call);
+        let is_at_hand = is_local || (asks_peers(log, call) && !terms.lifetime.is_zero());
+        let is_expired =
+            is_at_hand && age.least >= terms.lifetime && !log.may_meet_stale_fill(call);
         let may_be_stale = is_expired && terms.may_be_stale && !terms.lifetime.is_zero();
         let is_within = |window| may_be_stale && age.most < terms.lifetime + window;
         let is_refreshing = is_within(terms.while_revalidating);
