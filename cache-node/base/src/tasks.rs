@@ -110,8 +110,16 @@ pub async fn blocking<T: Send + 'static>(
     name: &'static str,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, LostWork> {
-    let done = tokio::task::spawn_blocking(work).await;
-    done.map_err(|error| LostWork { name, reason: error.to_string() })
+    start_blocking(name, work).await
+}
+
+/// Like [`blocking`], but the work starts at once, even if the result is never awaited.
+pub fn start_blocking<T: Send + 'static>(
+    name: &'static str,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> impl Future<Output = Result<T, LostWork>> {
+    tokio::task::spawn_blocking(work)
+        .map(move |done| done.map_err(|error| LostWork { name, reason: error.to_string() }))
 }
 
 /// Runs `work` on another runtime and waits for it. If the wait is cancelled, the work continues,

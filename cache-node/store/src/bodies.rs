@@ -21,6 +21,7 @@ use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate};
 use rustix::io::{pread, retry_on_intr};
 
 use super::cached_read::supports_cached_reads;
+use super::chunk_buffer::ChunkBuffer;
 use super::error::{Fault, Result, StoreError};
 use super::slices::Buffers;
 use super::{FileId, lock};
@@ -228,13 +229,13 @@ impl BodyFile {
     /// Reads exactly `length` bytes from `offset`.
     pub(super) fn read_at(&self, length: usize, offset: u64) -> Result<Bytes, Fault> {
         // Not zeroed first, which would take a tenth of the time.
-        let mut buffer = Vec::with_capacity(length);
+        let mut buffer = ChunkBuffer::with_capacity(length);
         let read = Bodies::options().open(self.bodies.path(self.id)).and_then(|file| {
             #[cfg(test)]
             self.bodies.faults.inject(self.id, super::tests::FileOperation::Read)?;
             while buffer.len() < length {
                 let at = offset + buffer.len() as u64;
-                if retry_on_intr(|| pread(&file, spare_capacity(&mut buffer), at))? == 0 {
+                if retry_on_intr(|| pread(&file, spare_capacity::<u8>(&mut buffer), at))? == 0 {
                     return Err(io::ErrorKind::UnexpectedEof.into());
                 }
             }

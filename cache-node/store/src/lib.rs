@@ -22,6 +22,7 @@
 //! | [`pack`], [`free_blocks`] | the file that small bodies share, and its unused blocks |
 //! | [`database`], [`health`] | the catalog's RocksDB; recovery after a failed write |
 //! | [`memory`], [`slices`] | the memory cache; limits on what readers hold of it |
+//! | [`read_ahead`], [`sync_pace`], [`chunk_buffer`] | large bodies: reads in batches, syncs in the background, reused buffers |
 //! | [`pages`] | chunks in memory from which the kernel sends them without a copy |
 //! | [`budget`], [`sizing`] | the byte budget; its size on this machine |
 //! | [`absent`], [`pieces`], [`cut`] | missing chunks of an object; adding and evicting chunks |
@@ -58,6 +59,7 @@ mod bulky;
 mod cached_read;
 mod catalog;
 mod charge;
+mod chunk_buffer;
 mod cut;
 mod damage;
 mod database;
@@ -77,6 +79,7 @@ mod partial;
 mod pass_through;
 mod pieces;
 mod protection;
+mod read_ahead;
 mod record;
 mod recover;
 mod removal;
@@ -85,6 +88,7 @@ mod scrub;
 mod shared;
 mod sizing;
 mod slices;
+mod sync_pace;
 mod table;
 mod written;
 
@@ -102,10 +106,11 @@ use shoal_base::{clock, metrics, tasks};
 use shoal_proto::{Manifest, ObjectHead, ObjectId, ObjectKey};
 use tokio::sync::{broadcast, watch};
 
+pub use chunk_buffer::ChunkBuffer;
 pub use cut::CUT_FROM_BYTES;
 pub use error::{Full, Result, StoreError};
 pub use object::{Hit, StoredObject};
-pub use partial::PartialObject;
+pub use partial::{ChunkWrite, PartialObject};
 pub use pass_through::ReadPosition;
 pub use sizing::{BUDGET_BYTES_MIN, Sizing};
 pub use slices::HELD_BYTES_MIN;

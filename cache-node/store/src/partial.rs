@@ -6,8 +6,10 @@
 //! lost is never reported as stored, even if a later sync succeeds. Memory use is bounded: hashes,
 //! and bodies that are too small for a file.
 
+mod file;
+
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
@@ -15,8 +17,11 @@ use shoal_proto::limits::SMALL_OBJECT_BYTES_MAX;
 use shoal_proto::{ChunkHash, Manifest, ObjectHead};
 use tokio::sync::OwnedSemaphorePermit;
 
+pub use self::file::ChunkWrite;
+use self::file::FileTurns;
 use super::body::{Body, Reclaim};
 use super::budget::Reservation;
+use super::chunk_buffer::ChunkBuffer;
 use super::error::{Full, Result, StoreError};
 use super::memory::{CachedManifest, copy_header_values};
 use super::object::StoredObject;
@@ -28,9 +33,6 @@ use super::{Store, charge, lock};
 
 /// How much is evicted if the disk is too full for an object's record, in bytes.
 const RECORD_ROOM_BYTES: u64 = 1024 * 1024;
-/// Interval between two syncs of a file, in written bytes. Bounds the time for finishing a large
-/// object, and the kernel's dirty pages.
-const SYNC_BYTES: u64 = 64 * 1024 * 1024;
 
 /// An object being filled. Dropping the last reference abandons it.
 #[derive(Debug)]
@@ -40,7 +42,7 @@ pub struct PartialObject {
     pub(super) body: Arc<Body>,
     state: Mutex<PartialState>,
     file: Mutex<FileState>,
-    unsynced_bytes: AtomicU64,
+    turns: FileTurns,
     finish_turn: Mutex<()>,
     may_finish_late: AtomicBool,
     pub(super) passing: PassThrough,
@@ -169,7 +171,7 @@ impl PartialObject {
             body,
             state: Mutex::new(state),
             file: Mutex::new(FileState::NotCreated),
-            unsynced_bytes: AtomicU64::new(0),
+            turns: FileTurns::default(),
             finish_turn: Mutex::default(),
             may_finish_late: AtomicBool::new(false),
             passing: PassThrough::default(),
@@ -249,10 +251,7 @@ impl PartialObject {
 
     async fn put_once(self: &Arc<Self>, index: u32, data: Bytes, hash: ChunkHash) -> Result<bool> {
         let bytes = data.len() as u64;
-        let growth = match self.head.length {
-            Some(_) => self.shared.budget.empty_reservation(),
-            None => self.shared.reserve(charge::for_chunk(index, bytes)).await?,
-        };
+        let growth = self.reserve_growth(index, bytes).await?;
         let keep =
             |chunks: &mut BTreeMap<_, _>| chunks.insert(index, self.shared.copy_counted(&data));
         if lock(&self.state).borrowed.as_mut().map(keep).is_some() {
@@ -266,15 +265,8 @@ impl PartialObject {
         }
         let partial = Arc::clone(self);
         let write = move |shared: &Arc<StoreState>| {
-            let file = &partial.body.file;
-            let written = partial
-                .prepare(bytes)
-                .and_then(|()| file.write_at(&data, partial.offset(index)))
-                .and_then(|()| partial.sync_when_due(bytes));
-            written.map_err(|error| error.while_writing(&shared.dir, bytes))?;
-            shared.disk.memory.forget_chunks(file.id, partial.passing.take_read_chunks());
-            shared.disk.memory.copy_chunk(file.id, index, &data);
-            Ok(partial.record(index, data.len(), hash, growth))
+            let data = shared.disk.bodies.buffers.count(ChunkBuffer::copy_from(&data));
+            ChunkWrite { partial, index, data, growth }.run(hash)
         };
         self.shared.run("store-write", write).await
     }
@@ -351,41 +343,6 @@ impl PartialObject {
         let partial = Arc::clone(self);
         let finish = move |_: &Arc<StoreState>| partial.finish_blocking(length, DiskSpace::Unknown);
         self.shared.run("store-finish", finish).await
-    }
-
-    /// Prepares the first write: notes the file as a leftover in the catalog, and allocates its
-    /// space.
-    fn prepare(&self, bytes: u64) -> Result<()> {
-        let mut file = lock(&self.file);
-        match *file {
-            FileState::Preallocated => return Ok(()),
-            FileState::Growing => return self.shared.check_disk(bytes),
-            FileState::NotCreated => {}
-        }
-        let length = self.head.length;
-        self.shared.check_disk(length.unwrap_or(bytes))?;
-        let row = BodyRow { file: self.body.id(), place: BodyLocation::File };
-        self.shared.disk.catalog.note_leftover(row)?;
-        *file = FileState::Growing;
-        if length.map_or(Ok(false), |length| self.body.file.preallocate(length))? {
-            *file = FileState::Preallocated;
-        }
-        Ok(())
-    }
-
-    fn sync_when_due(&self, bytes: u64) -> Result<()> {
-        let unsynced_bytes = self.unsynced_bytes.fetch_add(bytes, Ordering::AcqRel) + bytes;
-        if unsynced_bytes < SYNC_BYTES {
-            return Ok(());
-        }
-        self.unsynced_bytes.store(0, Ordering::Release);
-        self.sync()
-    }
-
-    /// After a failed sync, the kernel may have discarded data that it could not write, and the
-    /// next sync would succeed. Therefore the object is marked as damaged.
-    fn sync(&self) -> Result<()> {
-        self.body.file.sync().inspect_err(|_| lock(&self.state).damaged = Some(0))
     }
 
     /// Records a chunk that can be read now; false if another writer was faster.

@@ -73,6 +73,14 @@ struct SmallBody<'a> {
 pub(super) type Turn<'a> = MutexGuard<'a, ()>;
 
 impl StoreState {
+    /// Whether transfers may hold several chunks each. They take at most a quarter of what readers may
+    /// hold, so that they never force a reader to use slices.
+    pub(super) fn has_spare_memory(&self) -> bool {
+        let memory = &self.disk.memory;
+        let spare_bytes = memory.limit().max(super::HELD_BYTES_MIN) / 4;
+        self.disk.bodies.buffers.bytes() < memory.bytes().saturating_add(spare_bytes)
+    }
+
     pub(super) fn commit_turn(&self) -> Turn<'_> {
         lock(&self.commit_turn)
     }

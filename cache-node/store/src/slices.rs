@@ -43,21 +43,21 @@ impl Drop for CountedBytes {
 }
 
 /// A buffer that is counted while it exists.
-struct CountedBuffer {
-    data: Vec<u8>,
+struct CountedBuffer<T> {
+    data: T,
     _loan: CountedBytes,
 }
 
-impl AsRef<[u8]> for CountedBuffer {
+impl<T: AsRef<[u8]>> AsRef<[u8]> for CountedBuffer<T> {
     fn as_ref(&self) -> &[u8] {
-        &self.data
+        self.data.as_ref()
     }
 }
 
 impl Buffers {
     /// Counts the buffer of a chunk.
-    pub(super) fn count(&self, data: Vec<u8>) -> Bytes {
-        let _loan = self.count_bytes(data.len() as u64);
+    pub(super) fn count(&self, data: impl AsRef<[u8]> + Send + 'static) -> Bytes {
+        let _loan = self.count_bytes(data.as_ref().len() as u64);
         Bytes::from_owner(CountedBuffer { data, _loan })
     }
 

@@ -118,17 +118,18 @@ async fn large_body_is_synced_during_the_fill() {
     let partial = store.begin(head(1, Some(CHUNKS * CHUNK))).await.unwrap();
     let chunk = body(1, CHUNK);
     fail_next(&store, FileOperation::Sync, Errno::IO);
-    let mut failed = Vec::new();
     for index in 0..CHUNKS as u32 {
-        if write(&partial, index, chunk.clone()).await.is_err() {
-            failed.push(index);
-        }
+        write(&partial, index, chunk.clone()).await.unwrap();
     }
-    assert_eq!(failed, [255], "once, after 64 MiB");
-    let error = write(&partial, 255, chunk).await;
-    assert!(error.is_ok(), "{error:?}");
+    let failed = async {
+        while partial.is_storing() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), failed).await.expect("no sync after 64 MiB");
     let error = partial.finish((CHUNKS * CHUNK) as u64).await.unwrap_err();
-    assert!(matches!(error, StoreError::Corrupt { .. }), "{error}");
+    assert!(matches!(error, StoreError::NotStored { .. }), "{error}");
+    assert!(store.get(&key(1)).await.is_none());
 }
 
 #[tokio::test]

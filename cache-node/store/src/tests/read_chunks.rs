@@ -27,3 +27,18 @@ async fn chunks_leave_memory_far_behind_the_slowest_reader_and_stay_readable() {
     partial.put_chunk(count - 1, chunk.clone(), hash).await.unwrap();
     assert_eq!(first_cached(), Some(0), "a chunk that was read again stays in memory");
 }
+
+#[tokio::test]
+async fn reading_ahead_stops_at_damage_and_caches_only_shared_chunks_of_a_huge_object() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path(), 64 * MIB, 2 * MIB).await;
+    let object = put(&store, 1, 12 * CHUNK).await;
+    let memory = &store.shared.disk.memory;
+    memory.forget_chunks(object.file_number(), 0..12);
+    object.body.file.write_at(b"damage", object.offset(2)).unwrap();
+    let intact = body(1, 2 * CHUNK);
+    for are_shared in [false, true] {
+        assert!(object.read_ahead(0..4, are_shared).await.into_iter().eq(chunks(&intact)));
+        assert_eq!(memory.has_chunk(object.file_number(), 1), are_shared);
+    }
+}

@@ -1,0 +1,70 @@
+//! Reads and verifies several chunks in one step of the blocking pool, ahead of their reader. A step
+//! per chunk would cost two thread switches per 256 KiB.
+//!
+//! Nothing is reported here. The reader gets the chunks that were left out from
+//! [`StoredObject::read_chunk`], which handles damage.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::{BoxFuture, ready};
+use shoal_proto::limits::{CHUNK_BYTES_MAX, SMALL_OBJECT_BYTES_MAX};
+
+use super::object::StoredObject;
+use crate::tasks;
+
+impl StoredObject {
+    /// How many chunks one call of [`StoredObject::read_ahead`] should get.
+    pub fn chunks_per_read(&self) -> usize {
+        (CHUNK_BYTES_MAX / self.manifest().head().chunk_size).max(1) as usize
+    }
+
+    /// Whether another lookup has found this body, and still uses it.
+    pub fn has_other_readers(&self) -> bool {
+        Arc::strong_count(&self.body) > 1
+    }
+
+    /// Starts to read those of `indexes` that are only on disk, if there is spare memory. An object
+    /// that is larger than the memory cache would evict its own chunks, so they are cached only if
+    /// they `are_shared` with other readers.
+    pub fn read_ahead(
+        self: &Arc<Self>,
+        indexes: impl Iterator<Item = u32>,
+        are_shared: bool,
+    ) -> BoxFuture<'static, BTreeMap<u32, Bytes>> {
+        let disk = &self.shared.disk;
+        let length = self.manifest().length();
+        let is_on_disk =
+            |index: &u32| self.has_chunk(*index) && !disk.memory.has_chunk(self.body.id(), *index);
+        let indexes: Vec<u32> = if length > SMALL_OBJECT_BYTES_MAX {
+            indexes.filter(is_on_disk).collect()
+        } else {
+            Vec::new()
+        };
+        if indexes.is_empty() || !self.shared.has_spare_memory() {
+            return ready(BTreeMap::new()).boxed();
+        }
+        let caches = are_shared || length <= disk.memory.limit();
+        // Counted from now on, so that a burst of readers cannot all find spare memory.
+        let promised = disk.bodies.buffers.count_bytes(CHUNK_BYTES_MAX.into());
+        let object = Arc::clone(self);
+        let read = move || {
+            let _promised = promised;
+            let read_one = |index| Some((index, object.read_intact(index, caches)?));
+            indexes.into_iter().map_while(read_one).collect::<BTreeMap<_, _>>()
+        };
+        tasks::start_blocking("store-read", read).map(Result::unwrap_or_default).boxed()
+    }
+
+    fn read_intact(&self, index: u32, caches: bool) -> Option<Bytes> {
+        let hash = self.manifest().hash(index)?;
+        let length = self.manifest().chunk_length(index);
+        if caches {
+            self.body.read(index, self.offset(index), length, hash).ok()
+        } else {
+            self.body.read_uncached(self.offset(index), length, hash).ok()
+        }
+    }
+}
