@@ -155,6 +155,13 @@ impl SettingsReader<'_> {
                 .filter(Duration::is_zero)
                 .or_else(|| duration(text, 1..=24 * 3_600))
         });
+        let upload_expected = "off, or a size per second of at least 1MiB";
+        let upload_limit = self.value("cluster.upload_limit", upload_expected, |text| match text {
+            "off" => Some(None),
+            size => {
+                parse_size(size).filter(|bytes| *bytes >= 1 << 20).map(std::num::NonZeroU64::new)
+            }
+        });
         let secret = self.secret(SECRET, role);
         let secret_file = self.settings.get(SECRET).map(|setting| setting.value.to_string());
         Some(ClusterConfig {
@@ -168,6 +175,7 @@ impl SettingsReader<'_> {
             security: security?,
             copies,
             repair_after,
+            upload_limit,
             secret,
             secret_file: secret_file.unwrap_or_default(),
         })

@@ -87,6 +87,8 @@ keys! {
     "cluster.copies", "copies", "SHOAL_COPIES", "COUNT", "2";
     /// How long a node may be unreachable before its copies are re-created, 1s to 24h; 0s: never
     "cluster.repair_after", "repair-after", "SHOAL_REPAIR_AFTER", "DURATION", "2m";
+    /// Maximum bytes per second that a node sends to other nodes, at least 1MiB; off: no limit
+    "cluster.upload_limit", "upload-limit", "SHOAL_UPLOAD_LIMIT", "SIZE", "off";
     /// Address for clients (HTTP)
     "edge.listen", "edge-listen", "SHOAL_EDGE_LISTEN", "IP:PORT", "0.0.0.0:8080";
     /// Address for clients that use TLS; needs a certificate

@@ -113,6 +113,8 @@ pub struct ClusterConfig {
     pub copies: u8,
     /// How long a node may be unreachable before its copies are re-created; zero means never.
     pub repair_after: Duration,
+    /// Most bytes per second that a node sends to its peers.
+    pub upload_limit: Option<std::num::NonZeroU64>,
     /// The secret under which keys are hashed; every node has it, super-nodes need not.
     pub secret: Option<ClusterSecret>,
     /// The file that the secret is in, for messages.

@@ -185,7 +185,8 @@ impl CacheNode {
             fills.clone(),
             CopyQueues { queue, prefetches, sealer: sealer.clone() },
             transfer.clone(),
-        );
+        )
+        .with_upload_limit(running.config.cluster.upload_limit);
         let lanes = Lanes::new(channels.security(), groups.flights.clone());
         let peers = Peers::new(channels, sealer, transfer.clone())
             .in_zone(config.node.zone.clone())

@@ -29,6 +29,7 @@ use super::swarm::ZonePosition;
 use crate::membership::Member;
 use crate::metrics::TransferMetrics;
 use crate::rpc::{Channel, Channels, MESSAGE_BYTES_MAX, with_deadline};
+use crate::store::ChunkBuffer;
 use crate::store::Priority;
 
 /// Deadline of most calls.
@@ -273,7 +274,9 @@ impl Peers {
             None => {
                 let mut client = self.client(peer)?;
                 let pieces = with_deadline(DEADLINE, client.get_chunks(request)).await?;
-                let pieces = pieces.map(|piece| piece.map(|piece| (piece.index, piece.data)));
+                // The data is a slice of a larger buffer, which the memory cache must not keep.
+                let pieces = pieces
+                    .map_ok(|piece| (piece.index, ChunkBuffer::copy_from(&piece.data).freeze()));
                 (pieces.map_err(RpcError::from).boxed(), &self.metrics.chunks_by_grpc)
             }
         };

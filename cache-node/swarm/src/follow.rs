@@ -24,8 +24,8 @@ use super::members::{OtherFollowers, SwarmMembership};
 use super::produce::produce;
 use super::registry::Fills;
 use super::server::store_error;
+use super::upload_limit::UploadLimit;
 use crate::clock;
-use crate::metrics::TransferMetrics;
 use crate::store::{Store, StoreError, StoredObject};
 
 /// Objects with at most this many chunks are sent with their data.
@@ -64,7 +64,7 @@ struct FollowerStream {
     started: Instant,
     /// `None` if the follower gets no pieces.
     schedule: Option<PieceSchedule>,
-    metrics: TransferMetrics,
+    limit: Arc<UploadLimit>,
 }
 
 /// Why a stream ends before its object is complete.
@@ -87,12 +87,12 @@ pub(super) fn stream(
     membership: SwarmMembership,
     store: Arc<Store>,
     fills: Arc<Fills>,
-    metrics: TransferMetrics,
+    limit: Arc<UploadLimit>,
 ) -> BoxStream<'static, Message> {
     produce(|messages| async move {
         let started = clock::monotonic();
         let mut follower =
-            FollowerStream { messages, membership, growth: 0, started, schedule: None, metrics };
+            FollowerStream { messages, membership, growth: 0, started, schedule: None, limit };
         let ended = match find {
             FollowTarget::Stored(stored) => {
                 follower.send_members().await;
@@ -322,12 +322,12 @@ impl FollowerStream {
     }
 
     async fn send_chunk(&self, index: u32, hash: ChunkHash, data: Bytes) {
-        self.metrics.bytes_out.inc_by(data.len() as u64);
+        self.limit.admit(data.len()).await;
         self.send(Event::Chunk(v1::FollowChunk { index, hash: hash.to_wire(), data })).await;
     }
 
     async fn send_piece(&self, index: u32, offset: usize, data: Bytes) {
-        self.metrics.bytes_out.inc_by(data.len() as u64);
+        self.limit.admit(data.len()).await;
         let (offset, hash) = (offset as u32, ChunkHash::from_chunk(&data).to_wire());
         self.send(Event::Piece(v1::FollowPiece { index, offset, hash, data })).await;
     }

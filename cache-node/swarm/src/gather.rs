@@ -2,10 +2,12 @@
 //! session selects chunks and peers; this module verifies the data. A chunk is accepted if it
 //! matches its hash from the manifest or from the filling node.
 
+mod arrivals;
 mod calls;
 mod control;
 
 use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -16,9 +18,10 @@ use shoal_proto::wire::v1::{self, follow_failed::Reason};
 use shoal_proto::{ChunkHash, ErrorKind, Manifest, NodeId, RpcError};
 use tokio::sync::{mpsc, watch};
 
+use self::arrivals::ChunkArrival;
 use self::calls::{listen, receive};
 use super::client::{ChunkTarget, FillEvent, Peers};
-use super::live::Live;
+use super::live::{ChunkWriter, Live};
 use super::members::{Follower, OtherFollowers, zone};
 use super::pace::Pace;
 use super::swarm::{
@@ -104,7 +107,7 @@ impl Gatherer {
         &self,
         manifest: &Manifest,
         holders: &[Member],
-        live: &Live,
+        live: &Arc<Live>,
     ) -> Result<(), GatherError> {
         self.pull_at(None, manifest, holders, live).await
     }
@@ -118,7 +121,7 @@ impl Gatherer {
         pace: Option<Pace>,
         manifest: &Manifest,
         holders: &[Member],
-        live: &Live,
+        live: &Arc<Live>,
     ) -> Result<(), GatherError> {
         let (key, object) = (manifest.head().key, manifest.object_id());
         let mut run =
@@ -144,7 +147,7 @@ impl Gatherer {
     pub async fn follow(
         &self,
         filler: &Member,
-        live: &Live,
+        live: &Arc<Live>,
         others: OtherFollowers,
         control: FillEventStream<'_>,
     ) -> Result<Manifest, GatherError> {
@@ -160,7 +163,7 @@ impl Gatherer {
     ///
     /// # Errors
     /// When no mate delivered them in time.
-    pub async fn mend(&self, live: &Live, count: u32) -> Result<(), GatherError> {
+    pub async fn mend(&self, live: &Arc<Live>, count: u32) -> Result<(), GatherError> {
         let mut run = GatherRun::for_growing(self, live);
         run.swarm.give_up_after(MEND_STUCK_MS);
         run.update_members(live.mates());
@@ -171,11 +174,14 @@ impl Gatherer {
 
 struct GatherRun<'a> {
     gatherer: &'a Gatherer,
-    live: &'a Live,
+    live: &'a Arc<Live>,
     wanted: ChunkTarget,
     /// The node whose fill is followed.
     filler: Option<NodeId>,
     swarm: Swarm,
+    writer: ChunkWriter<ChunkArrival>,
+    /// Whether the writer has completed a chunk since the last tick.
+    has_written: bool,
     started: Instant,
     /// The number of chunks whose hashes are known.
     known: u32,
@@ -203,12 +209,12 @@ struct GatherRun<'a> {
 
 impl<'a> GatherRun<'a> {
     /// Fetches an object that has no id yet.
-    fn for_growing(gatherer: &'a Gatherer, live: &'a Live) -> Self {
+    fn for_growing(gatherer: &'a Gatherer, live: &'a Arc<Live>) -> Self {
         let wanted = ChunkTarget { key: live.head().key, object: None, growth: live.growth() };
         Self::new(gatherer, live, wanted)
     }
 
-    fn new(gatherer: &'a Gatherer, live: &'a Live, wanted: ChunkTarget) -> Self {
+    fn new(gatherer: &'a Gatherer, live: &'a Arc<Live>, wanted: ChunkTarget) -> Self {
         let (sender, received) = mpsc::channel(RECEIVED_MAX);
         let zone = zone(&gatherer.zone());
         let salt = wanted.key.as_bytes().iter().take(8).fold(0, |s, b| s << 8 | u64::from(*b));
@@ -220,6 +226,8 @@ impl<'a> GatherRun<'a> {
             wanted,
             filler: None,
             swarm,
+            writer: ChunkWriter::new(live),
+            has_written: false,
             started: clock::monotonic(),
             known: 0,
             reading: 0,
@@ -245,7 +253,14 @@ impl<'a> GatherRun<'a> {
         self.actions.extend(actions);
     }
 
-    async fn run(
+    async fn run(&mut self, control: FillEventStream<'_>) -> Result<Option<Manifest>, GatherError> {
+        let ended = self.exchange(control).await;
+        // The caller decides by the chunks that are here, so none may arrive later.
+        while self.writer.take_result().await.is_some() {}
+        ended
+    }
+
+    async fn exchange(
         &mut self,
         mut control: FillEventStream<'_>,
     ) -> Result<Option<Manifest>, GatherError> {
@@ -256,8 +271,10 @@ impl<'a> GatherRun<'a> {
             if self.run_actions()? {
                 return Ok(self.manifest.take());
             }
+            let has_room = !self.writer.is_full();
             tokio::select! {
-                Some(received) = self.received.recv() => self.on_received(received).await?,
+                Some(received) = self.received.recv(), if has_room => self.on_received(received).await,
+                Some(result) = self.writer.take_result() => self.on_written(result).await?,
                 event = control.next(), if controlled => {
                     let ended = || Err(RpcError::new(ErrorKind::Retry, "the stream ended"));
                     match event.unwrap_or_else(ended) {
@@ -270,6 +287,10 @@ impl<'a> GatherRun<'a> {
                 // Tasks only make progress while they are polled; their results arrive as messages.
                 Some(()) = self.tasks.next() => {}
                 _ = tick.tick() => {
+                    // The time that chunks wait for the disk does not count against the peers.
+                    if self.is_waiting_for_disk() {
+                        continue;
+                    }
                     if self.is_slow() {
                         return Err(GatherError::Slow);
                     }
@@ -281,6 +302,11 @@ impl<'a> GatherRun<'a> {
                 }
             }
         }
+    }
+
+    /// Whether the writer has chunks, and has completed none since the last tick.
+    fn is_waiting_for_disk(&mut self) -> bool {
+        !std::mem::take(&mut self.has_written) && self.writer.newest_tags().next().is_some()
     }
 
     /// Counts a tick; returns true if a reader waits for peers that are too slow.
@@ -401,10 +427,10 @@ impl<'a> GatherRun<'a> {
         self.tasks.push(Abortable::new(task, registration).map(drop).boxed());
     }
 
-    async fn on_received(&mut self, received: TaskMessage) -> Result<(), GatherError> {
+    async fn on_received(&mut self, received: TaskMessage) {
         match received {
             TaskMessage::Chunk { request, index, data } => {
-                self.on_chunk(request, index, data).await?
+                self.on_chunk(request, index, data).await
             }
             TaskMessage::Ended { request, ended } => {
                 self.aborts.remove(&request);
@@ -418,7 +444,7 @@ impl<'a> GatherRun<'a> {
                         if busy { RequestOutcome::Busy } else { RequestOutcome::Failed }
                     }
                 };
-                self.on(SwarmEvent::Ended { request, ending });
+                self.on_ended(request, ending);
             }
             TaskMessage::Has { peer, ranges, all } => {
                 if let Some((last, others)) = ranges.split_last() {
@@ -437,32 +463,5 @@ impl<'a> GatherRun<'a> {
                 self.remove_peer(peer, SwarmEvent::Lost(peer));
             }
         }
-        Ok(())
-    }
-
-    async fn on_chunk(&mut self, request: u64, index: u32, data: Bytes) -> Result<(), GatherError> {
-        // Ignore chunks that a dropped peer had already sent.
-        let Some(peer) = self.swarm.peer_of(request) else { return Ok(()) };
-        let hash = ChunkHash::from_chunk(&data);
-        let metrics = self.gatherer.peers.metrics();
-        if self.hash(index) != Some(hash) {
-            metrics.bad_chunks.inc();
-            let name = self.peers.get(&peer).map_or("", |member| member.name.as_str());
-            tracing::warn!(
-                peer = name,
-                index,
-                "a chunk does not match its hash; dropping the peer"
-            );
-            self.avoided.insert(peer);
-            self.on(SwarmEvent::Bad { request });
-            return Ok(());
-        }
-        if let Some(member) = self.peers.get(&peer) {
-            self.gatherer.peers.received(member, data.len() as u64);
-        }
-        self.live.put_chunk(index, data, hash).await?;
-        self.live.sources().count_from_peer(peer);
-        self.on(SwarmEvent::Good { request, chunk: index });
-        Ok(())
     }
 }

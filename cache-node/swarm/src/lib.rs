@@ -10,7 +10,7 @@
 //! | `skew` | converts a peer's times to this node's clock |
 //! | `server` | serves peers |
 //! | `lane` | chunks in our own frames, if both sides support them |
-//! | `slots` | limits concurrent uploads |
+//! | `slots`, `upload_limit` | limit the number and the rate of uploads |
 //! | `follow`, `availability` | the event streams between the members of a swarm |
 //! | `produce` | streams that are written as ordinary code |
 //! | `source` | the object from which chunks are served |
@@ -43,6 +43,7 @@ mod slots;
 mod source;
 mod survey;
 mod swarm;
+mod upload_limit;
 
 use shoal_base::{clock, membership, metrics, rpc, tasks, tls, trace};
 use shoal_store as store;
@@ -53,7 +54,7 @@ pub use exchange::{ExchangeClient, ExchangeService, ObjectOwner, SmallObject};
 pub use follow::FOLLOWED_WHOLE_CHUNKS;
 pub use gather::{FillEventStream, GatherError, Gatherer};
 pub use lane::{LaneService, Lanes};
-pub use live::{FillPiece, Live, LiveEnd, LiveProgress, ReaderGuard, Tail};
+pub use live::{BodyWriter, FillPiece, Live, LiveEnd, LiveProgress, ReaderGuard};
 pub use loans::{LentObjects, Loan};
 pub use members::{Follower, OtherFollowers};
 pub use pace::Pace;

@@ -6,8 +6,10 @@
 //! error.
 
 mod ahead;
+mod body_writer;
 mod pieces;
 mod tail;
+mod writer;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
@@ -20,10 +22,11 @@ use shoal_proto::{ChunkHash, LeaseId, Manifest, NodeId, ObjectId};
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 
 use self::ahead::AheadState;
+pub use self::body_writer::BodyWriter;
 use self::pieces::ChunkStarts;
 pub use self::pieces::FillPiece;
 use self::tail::IncompleteChunk;
-pub use self::tail::Tail;
+pub(crate) use self::writer::{ChunkWriter, WriteOutcome};
 use super::survey::Sources;
 use crate::store::{PartialObject, StoreError, StoredObject};
 

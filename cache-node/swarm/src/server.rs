@@ -1,6 +1,8 @@
 //! The peer service: manifests, chunks, running fills and copies for other nodes. Callers are
 //! members, as ensured by mutual TLS on the cluster listener, and identify objects by hashes only.
 
+use std::collections::BTreeMap;
+use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -27,6 +29,7 @@ use super::skew::timestamped;
 use super::slots::{GaugeGuard, PendingSlots, SlotHoldingService, UploadSlots};
 use super::source::ChunkSource;
 use super::survey;
+use super::upload_limit::UploadLimit;
 use crate::metrics::TransferMetrics;
 use crate::rpc::MESSAGE_BYTES_MAX;
 use crate::store::{Priority, Store, StoredObject};
@@ -70,6 +73,7 @@ pub struct PeerService {
     uploads: Arc<Semaphore>,
     /// Limit the chunks that are sent at the same time.
     pub(super) slots: Arc<UploadSlots>,
+    pub(super) limit: Arc<UploadLimit>,
     swarms: Arc<Swarms>,
     lent: Arc<LentObjects>,
     room: CopyRoom,
@@ -84,13 +88,24 @@ pub(super) struct ChunkUpload {
     source: ChunkSource,
     /// What remains of the requested chunks.
     chunks: std::vec::IntoIter<u32>,
+    /// Those of them that were read ahead.
+    read: BTreeMap<u32, Bytes>,
     _upload: (OwnedSemaphorePermit, GaugeGuard),
 }
 
 impl ChunkUpload {
     /// Reads the next requested chunk that is available, with its number.
     pub(super) async fn next(&mut self) -> Option<Result<(u32, Bytes), Status>> {
+        if self.read.is_empty()
+            && let ChunkSource::Stored(stored) = &self.source
+        {
+            let next = self.chunks.as_slice().iter().copied().take(stored.chunks_per_read());
+            self.read = stored.read_ahead(next, false).await;
+        }
         for index in self.chunks.by_ref() {
+            if let Some(data) = self.read.remove(&index) {
+                return Some(Ok((index, data)));
+            }
             if let Some(data) = self.source.read(index).await.transpose() {
                 return Some(data.map(|data| (index, data)));
             }
@@ -116,6 +131,13 @@ impl PeerService {
         Self { check_fences: Box::new(check), ..self }
     }
 
+    /// Limits the bytes per second that this node sends to its peers.
+    #[must_use]
+    pub fn with_upload_limit(self, bytes_per_s: Option<NonZeroU64>) -> Self {
+        let limit = UploadLimit::new(self.metrics.bytes_out.clone(), bytes_per_s);
+        Self { limit: Arc::new(limit), ..self }
+    }
+
     /// Creates the service. Requests for copies are added to the queues of `copies`.
     pub fn new(
         me: NodeId,
@@ -134,6 +156,7 @@ impl PeerService {
             copies,
             uploads,
             slots,
+            limit: Arc::new(UploadLimit::new(metrics.bytes_out.clone(), None)),
             swarms,
             lent: Arc::default(),
             check_fences: Box::new(|_| None),
@@ -170,6 +193,7 @@ impl PeerService {
         Ok(ChunkUpload {
             source,
             chunks,
+            read: BTreeMap::new(),
             _upload: (permit, GaugeGuard::new(&self.metrics.uploads)),
         })
     }
@@ -263,20 +287,22 @@ impl Peer for PeerService {
         request: Request<v1::GetChunksRequest>,
     ) -> Result<Response<Self::GetChunksStream>, Status> {
         let opened = self.open(&request.into_inner()).await?;
-        let (slots, metrics, leaving) =
-            (self.slots.clone(), self.metrics.clone(), PendingSlots::default());
+        let slots = self.slots.clone();
+        let limit = self.limit.clone();
+        let leaving = PendingSlots::default();
         let slots_of = leaving.clone();
         let pieces = stream::unfold(opened, move |mut opened| {
-            let (slots, metrics, leaving) = (slots.clone(), metrics.clone(), leaving.clone());
+            let slots = slots.clone();
+            let limit = limit.clone();
+            let leaving = leaving.clone();
             async move {
                 if opened.chunks.len() == 0 {
                     return None;
                 }
                 let slot = slots.take().await;
-                let piece = opened.next().await?.map(|(index, data)| {
-                    metrics.bytes_out.inc_by(data.len() as u64);
-                    v1::ChunkPiece { index, data }
-                });
+                let piece =
+                    opened.next().await?.map(|(index, data)| v1::ChunkPiece { index, data });
+                limit.admit(piece.as_ref().map_or(0, |piece| piece.data.len())).await;
                 leaving.push(slot);
                 Some((piece, opened))
             }
@@ -323,7 +349,7 @@ impl Peer for PeerService {
         };
         let (store, fills) = (self.store.clone(), self.fills.clone());
         // The response starts at once; its first message follows when the origin has sent a head.
-        Ok(timestamped(follow::stream(find, membership, store, fills, self.metrics.clone())))
+        Ok(timestamped(follow::stream(find, membership, store, fills, self.limit.clone())))
     }
 
     async fn lend(

@@ -3,7 +3,8 @@
 //! the connection is idle when receivers are busy.
 //!
 //! A slot is held from before a chunk is read until its last byte is passed to the operating
-//! system, or for [`HELD_MS_MAX`], so that slow receivers do not delay others.
+//! system, or for [`HELD_MS_MAX`]. A lane that is far faster than those in the slots needs none: the
+//! slots are then held by slow receivers, and not because this node's link is full.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,6 +28,21 @@ use crate::clock;
 const SLOTS: usize = 8;
 /// Time after which a chunk that is still being sent frees its slot, in milliseconds.
 const HELD_MS_MAX: u64 = 1_000;
+
+/// A lane needs no slot once the slots' mean age is this many times its own time per chunk.
+const FASTER_TIMES: u32 = 8;
+/// Number of chunks over which that time is averaged.
+const AVERAGED_CHUNKS: u32 = 4;
+
+/// The average time that one lane takes to send a chunk, if it has sent any.
+#[derive(Clone, Copy, Default)]
+pub(super) struct SendTime(Option<Duration>);
+
+impl SendTime {
+    pub(super) fn record(&mut self, took: Duration) {
+        self.0 = Some((self.0.unwrap_or(took) * (AVERAGED_CHUNKS - 1) + took) / AVERAGED_CHUNKS);
+    }
+}
 
 /// The upload slots of a node.
 pub(super) struct UploadSlots {
@@ -96,6 +112,27 @@ impl UploadSlots {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         self.taken.lock().insert(number, clock::monotonic());
         UploadSlot { slots: self.clone(), number }
+    }
+
+    /// Like [`UploadSlots::take`]; `None` if a lane with this time per chunk may send without a slot.
+    pub(super) async fn take_for(self: &Arc<Self>, time: SendTime) -> Option<UploadSlot> {
+        let Some(own) = time.0 else { return Some(self.take().await) };
+        let overtake = async {
+            while let Some(left) = (own * FASTER_TIMES).checked_sub(self.mean_age()) {
+                tokio::time::sleep(left).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            slot = self.take() => Some(slot),
+            () = overtake => None,
+        }
+    }
+
+    fn mean_age(&self) -> Duration {
+        let taken = self.taken.lock();
+        let total: Duration = taken.values().map(|since| clock::since(*since)).sum();
+        total.checked_div(taken.len() as u32).unwrap_or_default()
     }
 
     /// Frees a slot, unless that was done before.
@@ -205,6 +242,18 @@ mod tests {
         assert!(second.as_mut().now_or_never().is_none(), "it is not its turn");
         assert!(first.as_mut().now_or_never().is_some());
         assert_eq!(waiting.get(), 1);
+    }
+
+    #[tokio::test]
+    async fn only_a_far_faster_lane_overtakes_those_in_the_slots() {
+        let hour = Duration::from_secs(3600);
+        let slots = UploadSlots::new(1, hour, IntGauge::new("waiting", "waiting").unwrap());
+        let _slow = slots.take().await;
+        let fast = slots.take_for(SendTime(Some(Duration::from_millis(1))));
+        assert!(tokio::time::timeout(Duration::from_secs(60), fast).await.unwrap().is_none());
+        for time in [None, Some(hour)] {
+            assert!(slots.take_for(SendTime(time)).now_or_never().is_none());
+        }
     }
 
     #[tokio::test]

@@ -6,6 +6,7 @@ mod liar;
 mod pieces;
 mod refused;
 pub(super) mod transports;
+mod writers;
 
 use std::convert::Infallible;
 use std::net::SocketAddr;

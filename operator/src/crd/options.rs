@@ -14,11 +14,17 @@ pub type Options = BTreeMap<String, Value>;
 type OptionDefinition = (&'static str, &'static str, fn() -> Value);
 
 /// The keys that users may set.
-pub const SUPPORTED_OPTIONS: [OptionDefinition; 20] = [
+pub const SUPPORTED_OPTIONS: [OptionDefinition; 21] = [
     ("cluster.repair_after", "SHOAL_REPAIR_AFTER", || {
         text(
             "^[0-9]+(ms|s|m|h)$",
             "How long a node may be unreachable before its copies are re-created",
+        )
+    }),
+    ("cluster.upload_limit", "SHOAL_UPLOAD_LIMIT", || {
+        text(
+            "^([1-9][0-9]*(MiB|GiB)|off)$",
+            "Maximum bytes per second that a node sends to other nodes",
         )
     }),
     ("edge.unknown_host", "SHOAL_UNKNOWN_HOST", || {

@@ -1,4 +1,7 @@
-//! The calling side of lanes: one lane per member, opened on first use. Members without lanes are
+//! The calling side of lanes: a member's first lane is opened on first use, and further ones while all
+//! are busy, since one lane uses one core per side. A slow peer gets few requests, and thus one lane.
+//!
+//! Members without lanes are
 //! called by gRPC. After some time a lane is tried again, since the member may have been upgraded.
 //!
 //! Invariants: a lane reads only what was requested, with bounded frames, and is closed after the
@@ -10,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{BufMut, Bytes};
 use futures::stream::{self, BoxStream, StreamExt};
 use parking_lot::Mutex;
 use prost::Message;
@@ -24,12 +27,17 @@ use super::{IDLE, lane_span, send};
 use crate::clock;
 use crate::membership::Member;
 use crate::rpc::{LaneConnector, LaneEnd, ReceiveWatermark};
+use crate::store::ChunkBuffer;
 use crate::tasks::Tasks;
 use crate::tls::Security;
 use crate::trace::{self, Span, SpanKind};
 
 /// How long a member without lanes is called by gRPC only, in seconds.
 const GRPC_ONLY_S: u64 = 60;
+/// Most lanes to one member.
+pub(super) const LANES_PER_MEMBER_MAX: usize = 4;
+/// A lane is busy while it expects this many chunks.
+const BUSY_CHUNKS: u32 = 4;
 /// Most open requests per lane.
 const OPEN_MAX: usize = 64;
 /// Most received chunks of one request that wait for the caller.
@@ -50,14 +58,13 @@ pub struct Lanes {
     by_member: Arc<Mutex<HashMap<(String, String), LaneSlot>>>,
 }
 
-/// A member's lane. Locked while it is opened, so that it is opened only once.
+/// A member's lanes. Locked while one is opened.
 type LaneSlot = Arc<tokio::sync::Mutex<LaneState>>;
 
-#[derive(Debug)]
-enum LaneState {
-    None,
-    Open(OpenLane),
-    GrpcOnly(Instant),
+#[derive(Debug, Default)]
+struct LaneState {
+    open: Vec<OpenLane>,
+    grpc_only_since: Option<Instant>,
 }
 
 /// A lane that was opened.
@@ -66,6 +73,12 @@ struct OpenLane {
     frames: mpsc::Sender<Frame>,
     next: Arc<AtomicU32>,
     requests: Requests,
+}
+
+impl OpenLane {
+    fn count_expected_chunks(&self) -> u32 {
+        self.requests.lock().values().map(|request| request.left).sum()
+    }
 }
 
 /// Requests that have not ended.
@@ -125,24 +138,31 @@ impl Lanes {
     async fn lane(&self, peer: &Member) -> Result<Option<OpenLane>, RpcError> {
         let place = self.lane_slot(peer);
         let mut state = place.lock().await;
-        match &*state {
-            LaneState::Open(open) if !open.frames.is_closed() => return Ok(Some(open.clone())),
-            LaneState::GrpcOnly(since) if clock::since(*since).as_secs() < GRPC_ONLY_S => {
+        if state.grpc_only_since.is_some_and(|since| clock::since(since).as_secs() < GRPC_ONLY_S) {
+            return Ok(None);
+        }
+        state.open.retain(|lane| !lane.frames.is_closed());
+        let free = state.open.iter().find(|lane| lane.count_expected_chunks() < BUSY_CHUNKS);
+        let best = free
+            .or_else(|| state.open.iter().min_by_key(|lane| lane.count_expected_chunks()))
+            .cloned();
+        if free.is_some() || state.open.len() >= LANES_PER_MEMBER_MAX {
+            return Ok(best);
+        }
+        let end = match self.calling.connect(&peer.cluster_address, &peer.name).await {
+            Ok(Some(end)) => end,
+            Ok(None) => {
+                state.grpc_only_since = Some(clock::monotonic());
                 return Ok(None);
             }
-            _ => {}
-        }
-        *state = LaneState::None;
-        let Some(end) = self.calling.connect(&peer.cluster_address, &peer.name).await? else {
-            *state = LaneState::GrpcOnly(clock::monotonic());
-            return Ok(None);
+            Err(error) => return best.map(Some).ok_or(error),
         };
         let (frames, to_send) = mpsc::channel(OPEN_MAX);
         let requests = Requests::default();
         let open =
             OpenLane { frames, next: Arc::new(AtomicU32::new(1)), requests: requests.clone() };
         self.tasks.spawn_until_stopped("lane", drive(end, to_send, requests));
-        *state = LaneState::Open(open.clone());
+        state.open.push(open.clone());
         Ok(Some(open))
     }
 
@@ -152,7 +172,7 @@ impl Lanes {
         if places.len() >= LANES_MAX && !places.contains_key(&at) {
             places.clear();
         }
-        places.entry(at).or_insert_with(|| Arc::new(LaneState::None.into())).clone()
+        places.entry(at).or_default().clone()
     }
 }
 
@@ -294,10 +314,10 @@ async fn read_bytes(
     length: u32,
 ) -> io::Result<Bytes> {
     let length = length as usize;
-    let mut bytes = BytesMut::with_capacity(length);
+    let mut bytes = ChunkBuffer::with_capacity(length);
     while bytes.len() < length {
         let missing = length - bytes.len();
-        let mut rest = (&mut bytes).limit(missing);
+        let mut rest = (&mut *bytes).limit(missing);
         watermark.set_expected_bytes(missing);
         if tokio::time::timeout(IDLE, reader.read_buf(&mut rest)).await?? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());

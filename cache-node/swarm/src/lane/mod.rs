@@ -20,7 +20,7 @@
 //! |---|---|
 //! | `frame` | PURE: format and limits of frames |
 //! | `server` | the called side |
-//! | `client` | the calling side, with one lane per member |
+//! | `client` | the calling side, with up to four lanes per member |
 
 mod client;
 pub(super) mod frame;

@@ -13,6 +13,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use prost::Message;
+use shoal_proto::limits::CHUNK_BYTES_MIN;
 use shoal_proto::wire::v1;
 use shoal_proto::{ErrorKind, RpcError};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -23,7 +24,9 @@ use tonic::Status;
 use super::super::server::PeerService;
 use super::frame::{BadFrame, FrameKind, HEADER_BYTES, Header, LaneRefusal};
 use super::{IDLE, lane_span, send};
+use crate::clock;
 use crate::rpc::{Lane, LaneCaller, ServesLanes};
+use crate::slots::SendTime;
 use crate::trace::{SpanKind, Trace};
 
 /// Most waiting requests per lane; further ones are refused, so that the caller tries another
@@ -194,19 +197,25 @@ async fn write_replies(
     wanted: &OpenRequests,
     service: &PeerService,
 ) {
+    let mut send_time = SendTime::default();
     while let Some((header, data)) = ready.recv().await {
         let is_chunk = header.kind == FrameKind::Chunk;
-        let _slot = if is_chunk { Some(service.slots.take().await) } else { None };
+        let _slot = if is_chunk { Some(service.slots.take_for(send_time).await) } else { None };
         if is_chunk && !wanted.lock().contains(&header.number) {
             continue;
         }
         if is_chunk {
-            service.metrics.bytes_out.inc_by(data.len() as u64);
+            service.limit.admit(data.len()).await;
         } else {
             wanted.lock().remove(&header.number);
         }
+        let begun = clock::monotonic();
         if send(&mut writer, header, data).await.is_err() {
             return;
+        }
+        // A short chunk fits into the socket's buffer, however slow its receiver is.
+        if header.length >= CHUNK_BYTES_MIN {
+            send_time.record(clock::since(begun));
         }
     }
     // If the caller does not read the end, it notices the closed connection.

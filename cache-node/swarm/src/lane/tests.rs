@@ -12,6 +12,7 @@ use shoal_proto::{ErrorKind, Manifest, RpcError};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_util::sync::CancellationToken;
 
+use super::client::LANES_PER_MEMBER_MAX;
 use super::frame::{FrameKind, HEADER_BYTES, Header};
 use crate::client::ChunkTarget;
 use crate::membership::Member;
@@ -178,6 +179,19 @@ async fn more_requests_than_a_lane_holds_are_refused_at_once() {
         assert!(tried < 1_000, "the lane never has room again");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_request_takes_another_lane_while_the_first_ones_are_busy() {
+    let (holder, taker, manifest, body) = holder_and_taker().await;
+    let all: Vec<u32> = (0..manifest.chunk_count()).collect();
+    // Each of these requests blocks its lane, since its chunks are not taken.
+    let mut unread = Vec::new();
+    for _ in 1..LANES_PER_MEMBER_MAX {
+        unread.push(taker.peers.chunks(&holder.me, wanted(&manifest), &all).await.unwrap());
+    }
+    let got = take(&taker.peers, &holder.me, wanted(&manifest), &[5]).await.unwrap();
+    assert_eq!(got, [(5, chunk(&body, 5))]);
 }
 
 /// Encodes a header from arbitrary values, which may be invalid.

@@ -7,10 +7,12 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
+use shoal_proto::limits::SMALL_OBJECT_BYTES_MAX;
 use shoal_proto::manifest::chunk_length;
 
 use super::Live;
+use crate::store::ChunkBuffer;
 
 /// Most bytes of an incomplete chunk that a reader gets at a time, since each reader gets its own
 /// copy. Readers share a complete chunk of up to this size.
@@ -20,58 +22,63 @@ const TAIL_COPY_BYTES_MAX: usize = 64 * 1024;
 #[derive(Default)]
 pub(super) struct IncompleteChunk {
     chunk: u32,
-    bytes: BytesMut,
+    bytes: ChunkBuffer,
     /// Replaces `bytes` once the chunk is complete, and shares its buffer with the store: with
     /// hundreds of concurrent fills, a copy per fill would take most of a node's memory.
     whole: Bytes,
     /// Whether readers may read the chunk before it is complete.
     is_readable: bool,
+    /// Whether the store counts `whole`, so that slow readers may hold it.
+    is_counted: bool,
 }
 
 impl IncompleteChunk {
     fn arrived(&self) -> &[u8] {
-        if self.whole.is_empty() { &self.bytes } else { &self.whole }
+        if self.whole.is_empty() { self.bytes.as_slice() } else { &self.whole }
     }
 
-    /// `length` is that of the whole chunk, or 0 if it is unknown.
-    fn append(&mut self, piece: &Bytes, length: usize) {
-        if self.arrived().is_empty() && piece.len() == length {
-            self.whole = piece.clone();
-            return;
+    /// `length` is the expected length of the whole chunk, or 0. The store copies a small object's
+    /// chunks, and keeps the buffers of others.
+    fn append(&mut self, piece: &Bytes, length: usize, is_small_object: bool) {
+        if self.arrived().is_empty() {
+            if is_small_object && piece.len() == length {
+                self.whole = piece.clone();
+                return;
+            }
+            self.bytes = ChunkBuffer::with_capacity(length);
         }
         if !self.whole.is_empty() {
-            self.bytes = BytesMut::from(&*std::mem::take(&mut self.whole));
+            self.bytes = ChunkBuffer::copy_from(&std::mem::take(&mut self.whole));
         }
-        self.bytes.reserve(length.saturating_sub(self.bytes.len()));
         self.bytes.extend_from_slice(piece);
     }
 }
 
 /// The chunk that one origin fetch is currently receiving; removed on drop. Several fetches may
 /// receive parts of one object at the same time.
-pub struct Tail {
+pub(crate) struct Tail {
     live: Arc<Live>,
     number: u64,
 }
 
 impl Live {
-    /// Registers a fetch from the origin.
-    pub fn open_tail(self: &Arc<Self>) -> Tail {
+    /// Registers a chunk that arrives from the origin.
+    pub(crate) fn open_tail(self: &Arc<Self>) -> Tail {
         let number = self.next_tail.fetch_add(1, Ordering::Relaxed);
         self.tails.lock().insert(number, IncompleteChunk::default());
         Tail { live: self.clone(), number }
     }
 
-    /// Returns the received bytes of `chunk` from offset `from`, at most [`TAIL_COPY_BYTES_MAX`].
+    /// Returns the next received bytes of `chunk` from offset `from`.
     pub fn tail_from(&self, chunk: u32, from: usize) -> Option<Bytes> {
-        self.find_small_chunk(chunk, from).or_else(|| self.copy_tail(chunk, from))
+        self.find_whole_chunk(chunk, from).or_else(|| self.copy_tail(chunk, from))
     }
 
-    fn find_small_chunk(&self, chunk: u32, from: usize) -> Option<Bytes> {
+    fn find_whole_chunk(&self, chunk: u32, from: usize) -> Option<Bytes> {
         let tails = self.tails.lock();
         let tail = tails.values().find(|tail| {
-            let is_small = (from + 1..=TAIL_COPY_BYTES_MAX).contains(&tail.whole.len());
-            tail.is_readable && tail.chunk == chunk && is_small
+            let is_shared = tail.is_counted || tail.whole.len() <= TAIL_COPY_BYTES_MAX;
+            tail.is_readable && tail.chunk == chunk && is_shared && from < tail.whole.len()
         })?;
         Some(tail.whole.slice(from..))
     }
@@ -108,7 +115,12 @@ impl Live {
 impl Tail {
     /// Appends received bytes to a chunk. Readers get them at once, unless the chunk's hash is
     /// known or they contradict its pieces: then readers get the chunk only if it is verified.
-    pub fn push(&self, chunk: u32, piece: &Bytes) {
+    pub(crate) fn push(&self, chunk: u32, piece: &Bytes) {
+        let head = self.live.head();
+        let is_small_object = head.length.is_some_and(|length| length <= SMALL_OBJECT_BYTES_MAX);
+        // A body of unknown length that has filled one chunk will probably fill the next.
+        let is_long = head.length.is_none() && chunk > 0;
+        let length = if is_long { head.chunk_size as usize } else { self.live.known_length(chunk) };
         let shown = self.live.known_hash(chunk).is_none();
         {
             let mut tails = self.live.tails.lock();
@@ -116,15 +128,23 @@ impl Tail {
             if tail.chunk != chunk {
                 *tail = IncompleteChunk { chunk, ..IncompleteChunk::default() };
             }
-            tail.append(piece, self.live.known_length(chunk));
+            tail.append(piece, length, is_small_object);
             tail.is_readable = shown && self.live.agrees_with_pieces(chunk, tail.arrived());
         }
         self.live.wake_readers();
     }
 
+    /// Lets readers share the complete chunk, which the store now counts.
+    pub(super) fn share(&self, counted: Bytes) {
+        if let Some(tail) = self.live.tails.lock().get_mut(&self.number) {
+            tail.whole = counted;
+            tail.is_counted = true;
+        }
+    }
+
     /// Returns the chunk's bytes for storing. They also stay in the tail, since readers may be in
     /// the middle of the chunk until the store can serve it.
-    pub fn bytes(&self, chunk: u32) -> Bytes {
+    pub(crate) fn bytes(&self, chunk: u32) -> Bytes {
         let mut tails = self.live.tails.lock();
         let Some(tail) = tails.get_mut(&self.number).filter(|tail| tail.chunk == chunk) else {
             return Bytes::new();

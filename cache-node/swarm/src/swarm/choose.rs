@@ -1,19 +1,18 @@
 //! PURE. Selects the next chunks to request, and the peer.
 //!
 //! Chunks for waiting clients come first, then rare chunks. Among equals, the order differs between
-//! nodes, so that mates do not all request the same.
+//! nodes, so that mates do not all request the same. A node without mates fetches in order, so that its
+//! clients get each chunk from memory and both disks work sequentially.
 
 use std::collections::BTreeSet;
 
 use shoal_proto::NodeId;
 
-use super::peers::PeerState;
+use super::peers::{PeerState, REQUEST_CHUNKS_MAX};
 use super::{ChunkSpread, Swarm, ZonePosition};
 
 /// Number of chunks, from the reader's position on, that take precedence over all others.
 const URGENT_CHUNKS: u32 = 2;
-/// Most chunks of one request.
-const REQUEST_CHUNKS_MAX: usize = 4;
 /// Most bytes in flight.
 const IN_FLIGHT_BYTES_MAX: u32 = 32 * 1024 * 1024;
 /// Fewest chunks in flight that are allowed, regardless of their size.
@@ -176,7 +175,11 @@ impl Swarm {
         chunks.for_each(|chunk| {
             let need = self.priority(chunk);
             if best.get(count - 1).is_none_or(|(last, ..)| need <= *last) {
-                let order = (need, self.draw(chunk, self.me), chunk);
+                let draw = if self.members.is_empty() { 0 } else { self.draw(chunk, self.me) };
+                let order = (need, draw, chunk);
+                if best.get(count - 1).is_some_and(|last| *last < order) {
+                    return;
+                }
                 best.insert(best.partition_point(|other| *other < order), order);
                 best.truncate(count);
             }

@@ -10,6 +10,8 @@ use super::chunks::Chunks;
 const WINDOW_FIRST: u32 = 1;
 /// Most chunks that are requested from a peer at a time.
 const WINDOW_MAX: u32 = 16;
+/// Most chunks of one request.
+pub(super) const REQUEST_CHUNKS_MAX: usize = 4;
 /// A peer's window holds the number of chunks that it sends within this time, in milliseconds, so
 /// that the peer is never idle.
 const AHEAD_MS: u64 = 250;
@@ -101,7 +103,9 @@ impl PeerState {
         if now_ms < self.paused_until_ms {
             return 0;
         }
-        self.window.saturating_sub(self.in_flight)
+        let room = self.window.saturating_sub(self.in_flight);
+        // A fast peer gets only full requests, each of which it reads in one step.
+        if self.window == WINDOW_MAX && (room as usize) < REQUEST_CHUNKS_MAX { 0 } else { room }
     }
 
     /// The expected time until all requested chunks have arrived; 0 if unknown.

@@ -7,7 +7,7 @@ use shoal_proto::NodeId;
 use shoal_proto::limits::CHUNKS_MAX;
 
 use self::simulator::{SimulationResult, SimulationSetup, Simulator};
-use super::{PeerInfo, Swarm, SwarmEvent, choose_mates};
+use super::{PeerInfo, Swarm, SwarmAction, SwarmEvent, choose_mates};
 
 const CHUNK: u32 = 256 * 1024;
 
@@ -66,6 +66,24 @@ fn a_holder_in_another_zone_is_used_only_if_the_near_one_is_slow() {
     assert_eq!([near, far].map(|peer| swarm.peers[&peer].in_flight), [1, 0]);
     swarm.on(1_000, SwarmEvent::Tick);
     assert_eq!(swarm.peers[&far].in_flight, 1);
+}
+
+#[test]
+fn a_node_without_mates_fetches_in_order_and_in_full_requests() {
+    let mut swarm = Swarm::new(0, NodeId(1), 0, 7, CHUNK);
+    swarm.on(0, SwarmEvent::Met(PeerInfo { id: NodeId(2), zone: 0, mate: false }));
+    swarm.on(0, SwarmEvent::Known { count: 100, all: true });
+    let mut actions = swarm.on(0, SwarmEvent::Has { peer: NodeId(2), first: 0, count: 100 });
+    let mut requests = Vec::new();
+    while !actions.is_empty() {
+        let SwarmAction::Request { request, chunks, .. } = actions.remove(0) else { continue };
+        for chunk in chunks.clone() {
+            actions.extend(swarm.on(1, SwarmEvent::Good { request, chunk }));
+        }
+        requests.push(chunks);
+    }
+    assert_eq!(requests.concat(), (0..100).collect::<Vec<u32>>());
+    assert!(requests.len() < 30, "{requests:?}");
 }
 
 #[test]
