@@ -99,19 +99,22 @@ impl ScalingScenario {
         (0..MINUTES).map(serve).sum()
     }
 
-    /// The smallest size that serves the peak, and to which another node is not worth adding by the
+    /// The smallest size that serves the peak, and to which no further nodes are worth adding by the
     /// same thresholds, over the whole run. Also returns its origin bytes.
     fn find_best_fixed(&self) -> (usize, f64) {
         let peak = (0..MINUTES).map(self.rate).max().unwrap() as usize;
         let mut size = peak.div_ceil(NODE_REQUESTS);
         let mut bytes = self.run_fixed(size);
-        while size < NODES_MAX && bytes >= ((MINUTES * 60) << 20) as f64 {
-            let with_more = self.run_fixed(size + 1);
-            if with_more > bytes * (1.0 - SAVED_PERCENT / 100.0) {
+        let larger_sizes = size + 1..=NODES_MAX;
+        for larger in larger_sizes {
+            if bytes < ((MINUTES * 60) << 20) as f64 {
                 break;
             }
-            size += 1;
-            bytes = with_more;
+            let larger_bytes = self.run_fixed(larger);
+            if bytes - larger_bytes >= bytes * SAVED_PERCENT / 100.0 * (larger - size) as f64 {
+                size = larger;
+                bytes = larger_bytes;
+            }
         }
         (size, bytes)
     }
