@@ -153,7 +153,10 @@ load-test $own/member 8080
 load-test $own/load-test-origin 9000
 member $own/demo-origin 9000
 END
-    ! "$here/checks/connects.py" "$own/operator" "$system/web" 80 <"$work/policy" || reach=open
+    for from in operator definitions; do
+        ! "$here/checks/connects.py" "$own/$from" "$system/web" 80 <"$work/policy" || return
+    done
+    ! "$here/checks/connects.py" "$own/operator" "$system/api" 443 <"$work/policy" || reach=open
     [ "$reach" = "$wanted" ]
 }
 

@@ -1358,6 +1358,235 @@ data:
       },
       {
        "id": 17,
+       "type": "bargauge",
+       "title": "Miss curve",
+       "description": "Estimated misses with less or more disk, in the time that the dashboard shows. The present size is 100 %. Where the bars are level, more disk saves nothing.",
+       "fieldConfig": {
+        "defaults": {
+         "unit": "binBps",
+         "min": 0,
+         "color": {
+          "mode": "fixed",
+          "fixedColor": "blue"
+         }
+        },
+        "overrides": []
+       },
+       "options": {
+        "reduceOptions": {
+         "calcs": [
+          "last"
+         ]
+        },
+        "orientation": "vertical",
+        "displayMode": "basic"
+       },
+       "datasource": {
+        "type": "prometheus",
+        "uid": "${datasource}"
+       },
+       "targets": [
+        {
+         "refId": "A",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "sum(rate(shoal_store_estimated_miss_bytes_total{namespace=~\"$namespace\", cluster=~\"$cluster\", pool=~\"$pool\", pod=~\"$pod\", size_percent=\"10\"}[$__range]))",
+         "legendFormat": "10 %",
+         "instant": true,
+         "range": false
+        },
+        {
+         "refId": "B",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "sum(rate(shoal_store_estimated_miss_bytes_total{namespace=~\"$namespace\", cluster=~\"$cluster\", pool=~\"$pool\", pod=~\"$pod\", size_percent=\"25\"}[$__range]))",
+         "legendFormat": "25 %",
+         "instant": true,
+         "range": false
+        },
+        {
+         "refId": "C",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "sum(rate(shoal_store_estimated_miss_bytes_total{namespace=~\"$namespace\", cluster=~\"$cluster\", pool=~\"$pool\", pod=~\"$pod\", size_percent=\"35\"}[$__range]))",
+         "legendFormat": "35 %",
+         "instant": true,
+         "range": false
+        },
+        {
+         "refId": "D",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "sum(rate(shoal_store_estimated_miss_bytes_total{namespace=~\"$namespace\", cluster=~\"$cluster\", pool=~\"$pool\", pod=~\"$pod\", size_percent=\"50\"}[$__range]))",
+         "legendFormat": "50 %",
+         "instant": true,
+         "range": false
+        },
+        {
+         "refId": "E",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "sum(rate(shoal_store_estimated_miss_bytes_total{namespace=~\"$namespace\", cluster=~\"$cluster\", pool=~\"$pool\", pod=~\"$pod\", size_percent=\"66\"}[$__range]))",
+         "legendFormat": "66 %",
+         "instant": true,
+         "range": false
+        },
+        {
+         "refId": "F",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "sum(rate(shoal_store_estimated_miss_bytes_total{namespace=~\"$namespace\", cluster=~\"$cluster\", pool=~\"$pool\", pod=~\"$pod\", size_percent=\"80\"}[$__range]))",
+         "legendFormat": "80 %",
+         "instant": true,
+         "range": false
+        },
+        {
+         "refId": "G",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "sum(rate(shoal_store_estimated_miss_bytes_total{namespace=~\"$namespace\", cluster=~\"$cluster\", pool=~\"$pool\", pod=~\"$pod\", size_percent=\"100\"}[$__range]))",
+         "legendFormat": "100 %",
+         "instant": true,
+         "range": false
+        },
+        {
+         "refId": "H",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "sum(rate(shoal_store_estimated_miss_bytes_total{namespace=~\"$namespace\", cluster=~\"$cluster\", pool=~\"$pool\", pod=~\"$pod\", size_percent=\"125\"}[$__range]))",
+         "legendFormat": "125 %",
+         "instant": true,
+         "range": false
+        },
+        {
+         "refId": "I",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "sum(rate(shoal_store_estimated_miss_bytes_total{namespace=~\"$namespace\", cluster=~\"$cluster\", pool=~\"$pool\", pod=~\"$pod\", size_percent=\"150\"}[$__range]))",
+         "legendFormat": "150 %",
+         "instant": true,
+         "range": false
+        },
+        {
+         "refId": "J",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "sum(rate(shoal_store_estimated_miss_bytes_total{namespace=~\"$namespace\", cluster=~\"$cluster\", pool=~\"$pool\", pod=~\"$pod\", size_percent=\"200\"}[$__range]))",
+         "legendFormat": "200 %",
+         "instant": true,
+         "range": false
+        },
+        {
+         "refId": "K",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "sum(rate(shoal_store_estimated_miss_bytes_total{namespace=~\"$namespace\", cluster=~\"$cluster\", pool=~\"$pool\", pod=~\"$pod\", size_percent=\"300\"}[$__range]))",
+         "legendFormat": "300 %",
+         "instant": true,
+         "range": false
+        }
+       ],
+       "gridPos": {
+        "x": 0,
+        "y": 58,
+        "w": 12,
+        "h": 8
+       }
+      },
+      {
+       "id": 18,
+       "type": "timeseries",
+       "title": "Misses with half and twice the disk",
+       "description": "Three points of the miss curve over time. The disk matters while the lines differ.",
+       "fieldConfig": {
+        "defaults": {
+         "unit": "binBps",
+         "custom": {
+          "lineWidth": 1,
+          "fillOpacity": 5,
+          "showPoints": "never",
+          "stacking": {
+           "mode": "none"
+          }
+         },
+         "min": 0
+        },
+        "overrides": []
+       },
+       "options": {
+        "legend": {
+         "displayMode": "list",
+         "placement": "bottom"
+        },
+        "tooltip": {
+         "mode": "multi",
+         "sort": "desc"
+        }
+       },
+       "datasource": {
+        "type": "prometheus",
+        "uid": "${datasource}"
+       },
+       "targets": [
+        {
+         "refId": "A",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "sum(rate(shoal_store_estimated_miss_bytes_total{namespace=~\"$namespace\", cluster=~\"$cluster\", pool=~\"$pool\", pod=~\"$pod\", size_percent=\"50\"}[$__rate_interval]))",
+         "legendFormat": "50 %"
+        },
+        {
+         "refId": "B",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "sum(rate(shoal_store_estimated_miss_bytes_total{namespace=~\"$namespace\", cluster=~\"$cluster\", pool=~\"$pool\", pod=~\"$pod\", size_percent=\"100\"}[$__rate_interval]))",
+         "legendFormat": "100 %"
+        },
+        {
+         "refId": "C",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "sum(rate(shoal_store_estimated_miss_bytes_total{namespace=~\"$namespace\", cluster=~\"$cluster\", pool=~\"$pool\", pod=~\"$pod\", size_percent=\"200\"}[$__rate_interval]))",
+         "legendFormat": "200 %"
+        }
+       ],
+       "gridPos": {
+        "x": 12,
+        "y": 58,
+        "w": 12,
+        "h": 8
+       }
+      },
+      {
+       "id": 19,
        "type": "timeseries",
        "title": "Ghost hits",
        "description": "Lookups that missed, and would have hit with half as large a budget again.",
@@ -1403,13 +1632,13 @@ data:
        ],
        "gridPos": {
         "x": 0,
-        "y": 58,
+        "y": 66,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 18,
+       "id": 20,
        "type": "timeseries",
        "title": "Drain backlog",
        "description": "Objects of a node that drains; it may be stopped at zero.",
@@ -1455,13 +1684,13 @@ data:
        ],
        "gridPos": {
         "x": 12,
-        "y": 58,
+        "y": 66,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 19,
+       "id": 21,
        "type": "timeseries",
        "title": "Repaired objects",
        "description": "After a node was lost: objects that only this one had left, and that another took.",
@@ -1507,13 +1736,13 @@ data:
        ],
        "gridPos": {
         "x": 0,
-        "y": 66,
+        "y": 74,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 20,
+       "id": 22,
        "type": "timeseries",
        "title": "Repair traffic",
        "description": "Peers fetch them from this node, beside what clients ask for.",
@@ -1559,13 +1788,13 @@ data:
        ],
        "gridPos": {
         "x": 12,
-        "y": 66,
+        "y": 74,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 21,
+       "id": 23,
        "type": "timeseries",
        "title": "Corrupt chunks",
        "description": "Chunks that the disk gave back wrong. None is served; more than zero is a failing disk.",
@@ -1611,13 +1840,13 @@ data:
        ],
        "gridPos": {
         "x": 0,
-        "y": 74,
+        "y": 82,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 22,
+       "id": 24,
        "type": "timeseries",
        "title": "Disk writable",
        "description": "Without that nothing is stored, and responses pass through.",
@@ -1663,13 +1892,13 @@ data:
        ],
        "gridPos": {
         "x": 12,
-        "y": 74,
+        "y": 82,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 23,
+       "id": 25,
        "type": "timeseries",
        "title": "Dropped access log lines",
        "description": "Where an access log is written and its disk is too slow.",
@@ -1715,26 +1944,26 @@ data:
        ],
        "gridPos": {
         "x": 0,
-        "y": 82,
+        "y": 90,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 24,
+       "id": 26,
        "type": "row",
        "title": "Session and process",
        "collapsed": false,
        "gridPos": {
         "x": 0,
-        "y": 90,
+        "y": 98,
         "w": 24,
         "h": 1
        },
        "panels": []
       },
       {
-       "id": 25,
+       "id": 27,
        "type": "timeseries",
        "title": "Session",
        "description": "A node that may have missed a purge revalidates with the origins.",
@@ -1789,13 +2018,13 @@ data:
        ],
        "gridPos": {
         "x": 0,
-        "y": 91,
+        "y": 99,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 26,
+       "id": 28,
        "type": "timeseries",
        "title": "Fence position",
        "description": "The newest purge that a node has applied: all lie together.",
@@ -1841,13 +2070,13 @@ data:
        ],
        "gridPos": {
         "x": 12,
-        "y": 91,
+        "y": 99,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 27,
+       "id": 29,
        "type": "timeseries",
        "title": "Active purge fences",
        "description": "Those that still concern what is stored.",
@@ -1893,13 +2122,13 @@ data:
        ],
        "gridPos": {
         "x": 0,
-        "y": 99,
+        "y": 107,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 28,
+       "id": 30,
        "type": "timeseries",
        "title": "CPU",
        "description": "100 % is one core.",
@@ -1945,13 +2174,13 @@ data:
        ],
        "gridPos": {
         "x": 12,
-        "y": 99,
+        "y": 107,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 29,
+       "id": 31,
        "type": "timeseries",
        "title": "Memory",
        "description": "Resident, of the whole process.",
@@ -1997,13 +2226,13 @@ data:
        ],
        "gridPos": {
         "x": 0,
-        "y": 107,
+        "y": 115,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 30,
+       "id": 32,
        "type": "timeseries",
        "title": "Open files",
        "description": "Connections count, too; process_max_fds is the limit.",
@@ -2049,13 +2278,13 @@ data:
        ],
        "gridPos": {
         "x": 12,
-        "y": 107,
+        "y": 115,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 31,
+       "id": 33,
        "type": "timeseries",
        "title": "Free disk",
        "description": "Of the file system that has the data.",
@@ -2101,13 +2330,13 @@ data:
        ],
        "gridPos": {
         "x": 0,
-        "y": 115,
+        "y": 123,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 32,
+       "id": 34,
        "type": "timeseries",
        "title": "Time to certificate expiry",
        "description": "The operator renews members' certificates after two thirds of their validity.",
@@ -2153,13 +2382,13 @@ data:
        ],
        "gridPos": {
         "x": 12,
-        "y": 115,
+        "y": 123,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 33,
+       "id": 35,
        "type": "timeseries",
        "title": "Session starts and mode changes",
        "description": "Many of either: a node loses the super-nodes again and again.",
@@ -2214,7 +2443,7 @@ data:
        ],
        "gridPos": {
         "x": 0,
-        "y": 123,
+        "y": 131,
         "w": 12,
         "h": 8
        }

@@ -281,7 +281,7 @@ spec:
         kubernetes.io/os: linux
 ---
 # The operator needs DNS, the members' admin listeners and the API server. The chart cannot know that
-# server's address, so egress is open unless the value networkPolicy.apiServer is set.
+# server's address, so it allows the usual ports unless the value networkPolicy.apiServer is set.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -308,7 +308,18 @@ spec:
           podSelector:
             matchLabels:
               app.kubernetes.io/name: shoal
-    - {}
+    - ports:
+        - {port: 53, protocol: UDP}
+        - {port: 53, protocol: TCP}
+    - ports:
+      - port: 443
+        protocol: TCP
+      - port: 6443
+        protocol: TCP
+      - port: 8443
+        protocol: TCP
+      - port: 16443
+        protocol: TCP
   ingress:
     - ports:
         - {port: 8081, protocol: TCP}

@@ -109,6 +109,15 @@ them, the field's manager decides. */}}
 {{- end -}}
 {{- end -}}
 
+{{/* Egress to DNS and the API server; by default, to the ports that API servers usually have. */}}
+{{- define "shoal.apiEgress" -}}
+{{- $ports := list -}}
+{{- range list 443 6443 8443 16443 -}}
+{{- $ports = append $ports (dict "port" . "protocol" "TCP") -}}
+{{- end -}}
+{{- include "shoal.egress" (.Values.networkPolicy.apiServer | default (list (dict "ports" $ports))) -}}
+{{- end -}}
+
 {{/* A switch that may be `auto`: (list SWITCH WHAT_AUTO_IS). Empty when it is off. */}}
 {{- define "shoal.on" -}}
 {{- $auto := eq (toString (index . 0)) "auto" -}}

@@ -160,7 +160,7 @@ spec:
 {{- if .Values.operator.enabled }}
 ---
 # The operator needs DNS, the members' admin listeners and the API server. The chart cannot know that
-# server's address, so egress is open unless the value networkPolicy.apiServer is set.
+# server's address, so it allows the usual ports unless the value networkPolicy.apiServer is set.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -181,7 +181,7 @@ spec:
           podSelector:
             matchLabels:
               app.kubernetes.io/name: shoal
-    {{- include "shoal.egress" $policy.apiServer | nindent 4 }}
+    {{- include "shoal.apiEgress" . | nindent 4 }}
   ingress:
     - ports:
         - {port: 8081, protocol: TCP}

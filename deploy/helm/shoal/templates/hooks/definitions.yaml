@@ -64,7 +64,7 @@ spec:
       {{- include "shoal.selector" (list . "definitions") | nindent 6 }}
   policyTypes: [Egress]
   egress:
-    {{- include "shoal.egress" .Values.networkPolicy.apiServer | nindent 4 }}
+    {{- include "shoal.apiEgress" . | nindent 4 }}
 {{- end }}
 ---
 apiVersion: batch/v1
