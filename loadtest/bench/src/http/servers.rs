@@ -280,7 +280,9 @@ pub(super) fn start_pinned(
     folder: &Path,
 ) -> Result<ManagedProcess> {
     let taskset = require_program("taskset")?;
-    let before = ["-c".to_owned(), processors.to_owned(), program.display().to_string()];
+    let program = program.display().to_string();
+    // h2load does not replace a connection that a node ends. Earlier releases would refuse a flag.
+    let before = ["-c", processors, "env", "SHOAL_CONNECTION_AGE=0s", &program].map(str::to_owned);
     let log = folder.join(format!("{name}.log"));
     ManagedProcess::start(name, &taskset, &[&before[..], args].concat(), &log, false)
 }
