@@ -252,7 +252,7 @@ impl SizedFiles {
                 |age: u64| format!("Cache-Control: max-age={age}, {directive}\r\nETag: W/\"1\"");
             if request.header("if-none-match").is_empty() {
                 bodies.fetch_add(1, Ordering::SeqCst);
-                let body = generate_bytes(request.target[1..].parse().unwrap(), 1);
+                let body = generate_bytes(1, request.target[1..].parse().unwrap());
                 answer(request, out, 200, &lines(LIFETIME_S), &body)
             } else {
                 validations.fetch_add(1, Ordering::SeqCst);
@@ -275,7 +275,7 @@ impl SizedFiles {
     fn read_all(&self, node: usize) {
         for length in LENGTHS {
             let reply = self.cluster.edge(node).get(&format!("/{length}")).unwrap();
-            assert!(reply.body == generate_bytes(length, 1), "{:?}", reply.head);
+            assert!(reply.body == generate_bytes(1, length), "{:?}", reply.head);
         }
     }
 

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use futures::FutureExt;
 use shoal_base::backoff::Backoff;
 use shoal_proto::wire::v1::follow_failed::Reason;
+use tokio::sync::watch;
 
 use super::FetcherState;
 use super::flights::end::FlightEnd;
@@ -40,6 +41,26 @@ impl FetcherState {
         if let (_, Some(flight)) = self.flights.join(request.key, true) {
             FlightJob::new(self, request.in_background(), flight).spawn(name);
         }
+    }
+
+    /// Starts a flight for a part contained in the result of `response`; returns `None` if one is
+    /// already running. A flight whose part was purged, or a lookup-only flight, is replaced.
+    pub(crate) fn start_part(
+        self: &Arc<Self>,
+        request: FetchRequest,
+        response: impl FnOnce() -> ClassifiedResponse,
+    ) -> Option<watch::Receiver<FlightOutcome>> {
+        let (mut outcome, mut flight) = self.flights.join(request.key, true);
+        let is_replaced =
+            || self.is_purged(&outcome.borrow()) || self.flights.is_lookup_only(&request.key);
+        if flight.is_none() && is_replaced() {
+            self.flights.abandon(&request.key, &outcome);
+            (outcome, flight) = self.flights.join(request.key, true);
+        }
+        let mut job = FlightJob::new(self, request, flight?);
+        *job.pending_response() = Some(response());
+        job.spawn("part");
+        Some(outcome)
     }
 }
 

@@ -190,9 +190,19 @@ impl Fetcher {
                 ReadState::Pass => ReadState::Answered(LookupResult::Origin(
                     on_heap(|| self.pass_request(request)).await?,
                 )),
-                ReadState::Answered(answer) => return Ok(answer),
+                ReadState::Answered(answer) => return Ok(self.offer_request(request, answer)),
             };
         }
+    }
+
+    /// Offers the request to a copy that it will read, which may have to continue from the origin.
+    fn offer_request(&self, request: &FetchRequest, answer: LookupResult) -> LookupResult {
+        if matches!(&answer, LookupResult::Object(found) if found.growing().is_some())
+            && request.can_continue_copy()
+        {
+            self.inner.flights.lend_request(request);
+        }
+        answer
     }
 
     /// Checks that the request may join or start its key's flight.

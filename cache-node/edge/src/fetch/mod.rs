@@ -1,8 +1,9 @@
 //! The read path: finds a response in the store, on peers or at the origin. Start with [`read`],
 //! then continue with the source you need.
 //!
-//! A module imports only from those below it in this table, and the shared state from this file.
-//! Several modules add methods to [`Fetcher`] and to the state of a flight.
+//! A module uses only those below it in this table, and the shared state from this file. That includes
+//! the methods which the modules add to [`Fetcher`] and to the state of a flight. The tidy test checks
+//! it, and lists the few places where a flight begins a read or a flight of another key.
 //!
 //! | module | purpose |
 //! |---|---|
@@ -15,13 +16,13 @@
 //! | `public` | finds out and records what guests may read |
 //! | `pinned` | serves pinned responses |
 //! | `private` | sites whose origin authorises each client |
+//! | `purges` | requests purges, and invalidates written URLs |
 //! | `by_key` | gives a key's response the form that its client wants |
 //! | `compressed` | compressed copies of stored responses |
 //! | `ranges` | large objects that are fetched and stored in parts |
 //! | `lookup` | the states of a request |
 //! | `flight_steps` | moves a flight from source to source |
 //! | `sources` | the store, peers and the origin; each takes a flight one step further |
-//! | `purges` | requests purges, and invalidates written URLs |
 //! | `flights` | one flight per key and node, and its state |
 //! | `gate` | decides whether and to whom a copy is served, and commits objects to the store |
 //! | `response` | the result of a read, and its body |

@@ -4,7 +4,6 @@
 //! It never contacts the origin for a caller, so it needs neither URLs nor credentials.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -18,9 +17,6 @@ use super::heap::on_heap;
 use super::sources::failure::is_failure;
 use super::{Fetcher, FetcherState};
 use crate::store::Priority;
-
-/// How long a client's write waits for the owner of its URL.
-const OWNER_WAIT: Duration = Duration::from_millis(100);
 
 impl ObjectOwner for Fetcher {
     fn read_small(&self, key: ObjectKey, kind: ExchangeKind) -> BoxFuture<'_, Option<SmallObject>> {
@@ -60,16 +56,6 @@ impl Fetcher {
 }
 
 impl FetcherState {
-    /// Finds the objects that the index may not know, as when a node was lost before it had published one.
-    pub(super) async fn is_here_or_at_owner(&self, key: ObjectKey) -> bool {
-        let at_owner = async {
-            let owner = self.find_other_owner(&key)?;
-            self.exchange.report_uses(&owner, &[(key, 0)]).await.ok()?.pop()
-        };
-        self.store.get(&key).await.is_some()
-            || tokio::time::timeout(OWNER_WAIT, at_owner).await == Ok(Some(true))
-    }
-
     async fn store_offered(&self, object: SmallObject, kind: ExchangeKind) -> Option<()> {
         let (head, id) = (object.manifest.head(), object.manifest.object_id());
         let is_known = self.store.locate(&head.key).is_some();

@@ -2,87 +2,33 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::try_join_all;
-use http::{HeaderMap, StatusCode};
-use shoal_http::keys::invalidate::find_linked_object;
-use shoal_http::keys::key::{object_key, purged_keys};
-use shoal_http::keys::label;
 use shoal_http::pins::responses;
 use shoal_http::site::Site;
 use shoal_http::upstream::RequestPolicy;
 use shoal_proto::wire::v1::PurgeReply;
-use shoal_proto::{ObjectHead, ObjectKey, RpcError};
+use shoal_proto::{ObjectKey, RpcError};
 
-use super::flights::flight::FlightOutcome;
 use super::heap::on_heap;
-use super::request::types::{BaseRequest, FetchRequest};
 use super::{Fetcher, FetcherState};
-use crate::directory::{
-    FenceRule, FenceVerdict, Grantor, Invalidation, Matcher, ReportedFill, UrlPurge,
-};
+use crate::directory::{FenceRule, Invalidation, Matcher};
 use crate::sweeper::PurgeSweeper;
 use crate::tasks::Tasks;
 
+/// How long a client's write waits for the owner of its URL.
+const OWNER_WAIT: Duration = Duration::from_millis(100);
+
 impl FetcherState {
-    /// Builds the purge target for a URL and all its variants.
-    pub(crate) fn purge_target(&self, site: &Site, key: ObjectKey) -> UrlPurge {
-        let variants = label::variants_label(&self.secret, site.name(), &key);
-        UrlPurge { key, site: site.name().to_owned(), variants }
-    }
-
-    /// Whether a purge prevents a flight's object from serving a request that has just arrived.
-    pub(crate) fn is_purged(&self, outcome: &FlightOutcome) -> bool {
-        let FlightOutcome::Found(found) = outcome else { return false };
-        match self.directory.verdict(found.head()) {
-            FenceVerdict::Clear => false,
-            // Usable if the policy allows serving it stale, or if the origin confirmed it, which is
-            // required on a node that is cut off.
-            FenceVerdict::Stale => !found.is_stale() && self.directory.knows_all_purges(),
-            FenceVerdict::Gone => true,
-        }
-    }
-
-    /// Removes the key's stored object if `should_remove` accepts its head. A pinned object is left
-    /// to the [`PurgeSweeper`], which also marks its pins.
-    pub(crate) async fn remove(
-        &self,
-        key: ObjectKey,
-        should_remove: impl Fn(&ObjectHead) -> bool + Send + 'static,
-    ) {
-        if let Err(error) = self.store.remove_unprotected(key, should_remove).await {
-            tracing::warn!(%error, "an object that is no longer valid could not be removed");
-        }
-    }
-
-    /// Reports a response that is about to be stored, so that writes to its URL can invalidate it.
-    /// A fill with a lease needs no report, nor does content with a digest, which cannot change.
-    pub(crate) async fn report_fill(
-        &self,
-        request: &FetchRequest,
-        grantor: Option<Grantor>,
-        status: StatusCode,
-        is_storable: bool,
-        requested_ms: u64,
-    ) {
-        let key = request.key;
-        let may_be_stored = is_storable || status == StatusCode::PARTIAL_CONTENT;
-        let is_leased = || {
-            let BaseRequest { site, client_authority: authority, target, .. } = &*request.base;
-            grantor == Some(Grantor::Tier)
-                // A writer does not know the key of a reader's signed link.
-                && find_linked_object(site, target).is_none()
-                && (object_key(&self.secret, site, authority, target) == key
-                    || purged_keys(&self.secret, site, authority, target).contains(&key))
+    /// Finds the objects that the index may not know, as when a node was lost before it had published one.
+    async fn is_here_or_at_owner(&self, key: ObjectKey) -> bool {
+        let at_owner = async {
+            let owner = self.find_other_owner(&key)?;
+            self.exchange.report_uses(&owner, &[(key, 0)]).await.ok()?.pop()
         };
-        if may_be_stored && request.policy.digest.is_none() && !is_leased() {
-            let labels = self.build_labels(request, &HeaderMap::new()).hashes;
-            let (directory, site) = (&self.directory, request.site.name());
-            let began_with_tier =
-                grantor.map_or_else(|| directory.has_session_lease(), |it| it == Grantor::Tier);
-            let fill = ReportedFill { key, site, labels: &labels, requested_ms, began_with_tier };
-            on_heap(|| directory.report_fill(fill)).await;
-        }
+        self.store.get(&key).await.is_some()
+            || tokio::time::timeout(OWNER_WAIT, at_owner).await == Ok(Some(true))
     }
 }
 

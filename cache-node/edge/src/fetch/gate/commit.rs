@@ -110,6 +110,18 @@ impl FetcherState {
         Ok(stored)
     }
 
+    /// Removes the key's stored object if `should_remove` accepts its head. A pinned object is left
+    /// to the sweeper, which also marks its pins.
+    pub(crate) async fn remove(
+        &self,
+        key: ObjectKey,
+        should_remove: impl Fn(&ObjectHead) -> bool + Send + 'static,
+    ) {
+        if let Err(error) = self.store.remove_unprotected(key, should_remove).await {
+            tracing::warn!(%error, "an object that is no longer valid could not be removed");
+        }
+    }
+
     /// Commits an object that another node has sent. It has no readers yet, so it is refused if a
     /// purge covers it or may have been missed.
     pub(crate) async fn commit_sent<'a>(

@@ -2,6 +2,7 @@
 
 use shoal_http::caching::changed_site::{SiteVerdict, judge_stored};
 use shoal_http::caching::directives::RequestDirectives;
+use shoal_http::caching::vary;
 use shoal_http::site::Site;
 use shoal_proto::ObjectHead;
 
@@ -30,6 +31,11 @@ impl FetchRequest {
 }
 
 impl FetcherState {
+    /// Whether the request selects a response, by `Vary`.
+    pub(crate) fn selects(&self, head: &ObjectHead, request: &FetchRequest) -> bool {
+        vary::selects(head, &self.secret, &request.headers)
+    }
+
     /// Whether this node serves the site's fresh copies without a validation.
     pub(crate) fn trusts_copies(&self, site: &Site) -> bool {
         self.directory.knows_all_purges()

@@ -40,23 +40,6 @@ const OWN_PARTS_AT_ONCE: usize = 2;
 const REQUESTED_PART_WAIT: Duration = Duration::from_secs(2);
 
 impl FetchRequest {
-    /// The ranges that the client wants of an object of that length; `None` for the whole.
-    pub(crate) fn requested_ranges(&self, length: u64) -> Option<Vec<Range<u64>>> {
-        let header = self.range.as_ref().map(|range| range.as_bytes());
-        match range::select(header, Some(length)) {
-            range::RangeSelection::Whole => None,
-            range::RangeSelection::Bytes(range) if range == (0..length) => None,
-            range::RangeSelection::Bytes(range) => Some(vec![range]),
-            range::RangeSelection::Several(ranges) => Some(ranges),
-            range::RangeSelection::Unsatisfiable => Some(Vec::new()),
-        }
-    }
-
-    /// The requested ranges, or a single range for the whole object.
-    pub(crate) fn ranges(&self, length: u64) -> Vec<Range<u64>> {
-        self.requested_ranges(length).unwrap_or_else(|| vec![0..length; 1])
-    }
-
     /// Whether the request may fetch the object anew if its parts are outdated.
     pub(super) fn may_refetch(&self) -> bool {
         self.fallback.is_none() && self.signed_range.is_none() && !self.client.only_if_cached

@@ -24,7 +24,6 @@ use tokio::sync::{mpsc, watch};
 
 use crate::fetch::FetcherState;
 use crate::fetch::flights::flight::{FlightOutcome, wait_for_outcome};
-use crate::fetch::flights::job::FlightJob;
 use crate::fetch::request::classified::ClassifiedResponse;
 use crate::fetch::request::remaining_range::RemainingRange;
 use crate::fetch::request::types::{
@@ -305,26 +304,6 @@ impl FetcherState {
     /// Whether the whole part with that key is stored here.
     pub(crate) fn has_part(&self, key: &ObjectKey) -> bool {
         matches!(self.store.holding(key), Some((_, None)))
-    }
-
-    /// Starts a flight for a part contained in the result of `response`; returns `None` if one is
-    /// already running. A flight whose part was purged, or a lookup-only flight, is replaced.
-    pub(crate) fn start_part(
-        self: &Arc<Self>,
-        request: FetchRequest,
-        response: impl FnOnce() -> ClassifiedResponse,
-    ) -> Option<watch::Receiver<FlightOutcome>> {
-        let (mut outcome, mut flight) = self.flights.join(request.key, true);
-        let is_replaced =
-            || self.is_purged(&outcome.borrow()) || self.flights.is_lookup_only(&request.key);
-        if flight.is_none() && is_replaced() {
-            self.flights.abandon(&request.key, &outcome);
-            (outcome, flight) = self.flights.join(request.key, true);
-        }
-        let mut job = FlightJob::new(self, request, flight?);
-        *job.pending_response() = Some(response());
-        job.spawn("part");
-        Some(outcome)
     }
 }
 

@@ -22,7 +22,7 @@ use http::header::{ETAG, IF_NONE_MATCH, RANGE};
 use http::{HeaderMap, Method, StatusCode};
 use shoal_http::caching::parts;
 use shoal_http::config::options::InParts;
-use shoal_http::message::resume::{Continuation, is_transient, strong_tag};
+use shoal_http::message::resume::strong_tag;
 use shoal_http::rights::validator;
 use shoal_http::upstream::AllowedConditions;
 use shoal_proto::ObjectHead;
@@ -35,9 +35,7 @@ use crate::fetch::flights::flight::{FlightOutcome, wait_for_outcome};
 use crate::fetch::flights::job::FlightJob;
 use crate::fetch::request::classified::ClassifiedResponse;
 use crate::fetch::request::remaining_range::RemainingRange;
-use crate::fetch::request::types::{
-    BodyError, BodyStream, FetchError, FetchRequest, Lookup, OriginResponse, Result,
-};
+use crate::fetch::request::types::{FetchRequest, Lookup, OriginResponse, Result};
 use crate::fetch::response::fetched::{Fetched, FetchedObject};
 use crate::fetch::response::found::FoundObject;
 
@@ -61,14 +59,6 @@ impl FetchRequest {
             AllowedConditions::Free | AllowedConditions::Fixed => false,
         };
         is_bound && self.method == Method::GET && !self.conditions.contains_key(IF_NONE_MATCH)
-    }
-
-    /// Whether a response is a slice that is stored as a whole object, with the status `200`.
-    fn is_slice(&self, response: &OriginResponse) -> bool {
-        self.policy.conditions == AllowedConditions::Slice
-            && response.status == StatusCode::PARTIAL_CONTENT
-            && parts::received_range(&response.headers, response.length).is_some()
-            && !self.has_digest(&response.headers)
     }
 
     /// Passes a response to the client with the status that the origin sent.
@@ -263,91 +253,4 @@ impl Fetcher {
         }
         Ok(request.pass(classified.response))
     }
-}
-
-impl RemainingRange {
-    /// Sends the client's request with its `conditions` again, and keeps only this range of the body.
-    pub(crate) async fn repeat_signed_range(
-        &self,
-        conditions: &HeaderMap,
-    ) -> Result<(Continuation, OriginResponse)> {
-        let mut response =
-            self.inner.send_as_client(Method::GET, &self.request, conditions.clone()).await?;
-        if self.request.is_slice(&response) {
-            response.status = StatusCode::OK;
-        }
-        match parts::offset_in(response.head(), &self.whole, &self.range) {
-            Some(offset) => {
-                let end = self.range.end.min(self.whole.length.unwrap_or(0));
-                let body = window(response.body, offset, end.saturating_sub(self.range.start));
-                Ok((Continuation::AtOffset, OriginResponse { body, ..response }))
-            }
-            None if is_transient(response.status) => Ok((Continuation::Mismatch, response)),
-            None => Err(FetchError::OtherVersion { origin: self.request.site.origin() }),
-        }
-    }
-}
-
-/// The `length` bytes of a body that follow its first `skip` bytes.
-fn window(body: BodyStream, skip: u64, length: u64) -> BodyStream {
-    Box::pin(stream::try_unfold((body, skip, length), |(mut body, mut skip, left)| async move {
-        if left == 0 {
-            return Ok(None);
-        }
-        loop {
-            let early = || Err(BodyError::new("the response ended early"));
-            let piece = body.next().await.unwrap_or_else(early)?;
-            let size = piece.len() as u64;
-            if skip < size {
-                let end = size.min(skip.saturating_add(left));
-                let piece = piece.slice(skip as usize..end as usize);
-                return Ok(Some((piece, (body, 0, left - (end - skip)))));
-            }
-            skip -= size;
-        }
-    }))
-}
-
-/// Whether `stored` is the outline of the object to which a response with these headers belongs.
-fn is_outline_of(
-    request: &FetchRequest,
-    stored: &ObjectHead,
-    headers: &HeaderMap,
-    total: u64,
-) -> bool {
-    parts::total(stored) == Some(total)
-        && strong_tag(stored).as_ref() == headers.get(ETAG)
-        && !request.policy.is_rewritten(stored, headers)
-}
-
-/// The range that a `206` contains, and the length of the whole, if that object may be stored.
-fn received_range(
-    request: &FetchRequest,
-    classified: &ClassifiedResponse,
-) -> Option<(Range<u64>, u64)> {
-    let (status, headers, length) = classified.response.head();
-    let (range, total) = parts::received_range(headers, length)?;
-    let is_stored = status == StatusCode::PARTIAL_CONTENT
-        && request.range.is_some()
-        && request.ranges(total) == [range.clone()]
-        && classified.headers_of_whole(request, Some(total)).is_some();
-    is_stored.then_some((range, total))
-}
-
-/// Like [`received_range`], if the range can be stored in parts.
-fn storable_range(
-    request: &FetchRequest,
-    classified: &ClassifiedResponse,
-) -> Option<(Range<u64>, u64)> {
-    let headers = &classified.response.headers;
-    let has_parts = request.site.parts != InParts::Off
-        && parts::has_strong_tag(headers)
-        && !request.has_digest(headers);
-    received_range(request, classified).filter(|_| has_parts)
-}
-
-/// Whether a response contains a whole object that may be stored.
-fn is_storable_whole(request: &FetchRequest, classified: &ClassifiedResponse) -> bool {
-    classified.storable.is_ok()
-        || received_range(request, classified).is_some_and(|(range, total)| range == (0..total))
 }

@@ -4,7 +4,9 @@
 //! |---|---|
 //! | `types` | the request, the result of its lookup, and errors |
 //! | `classified` | an origin response, and whether it may be stored and shared |
+//! | `client_ranges` | the ranges that the client requests |
 //! | `credentials` | the client's credentials, and the request without them |
+//! | `digests` | the digests that a response must have |
 //! | `grant` | the permission that the request holds |
 //! | `guest` | the one probe that shows what a guest gets |
 //! | `miss_gate` | applies the client's limit for misses |
@@ -15,7 +17,9 @@
 //! | `sharing_history` | the keys whose responses could not be shared recently |
 
 pub(super) mod classified;
+pub(super) mod client_ranges;
 pub(super) mod credentials;
+pub(super) mod digests;
 pub(super) mod grant;
 pub(super) mod guest;
 pub(super) mod miss_gate;

@@ -224,9 +224,6 @@ impl FoundObject {
                 FetchedObject::new(head, tier, lookup, move |range| Arc::clone(&body).stream(range))
             }
             ObjectState::Growing(live) => {
-                if request.can_continue_copy() {
-                    inner.flights.lend_request(&request);
-                }
                 let mut head = confirmed.unwrap_or_else(|| live.head().clone());
                 if head.length.is_none()
                     && let Some(LiveEnd::Done(stored)) = live.end()

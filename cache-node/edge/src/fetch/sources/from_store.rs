@@ -167,11 +167,6 @@ impl FetcherState {
             && !may_lose_parameters
     }
 
-    /// Whether the request selects a response, by `Vary`.
-    pub(crate) fn selects(&self, head: &ObjectHead, request: &FetchRequest) -> bool {
-        vary::selects(head, &self.secret, &request.headers)
-    }
-
     /// Whether the origin may confirm a stored response for the request: the request selects it,
     /// and neither a purge nor a change of the site rules it out.
     pub(crate) fn is_usable(&self, head: &ObjectHead, request: &FetchRequest) -> bool {

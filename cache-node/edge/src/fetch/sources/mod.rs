@@ -26,6 +26,7 @@
 //! | `fill_body` | moves a body from the origin into a growing object |
 //! | `split_fill` | fills an object over several connections |
 //! | `split_plan` | PURE: when a fill opens another connection, and for which chunks |
+//! | `purge_duties` | lets purges and writes reach the objects of flights |
 //! | `resume_fill` | completes an object whose filler was lost |
 //! | `replacement` | replaces an incomplete object that the origin has changed |
 //! | `verify` | compares bodies with their digests |
@@ -43,6 +44,7 @@ pub(super) mod guest_fill;
 mod home_nodes;
 pub(super) mod individual;
 pub(super) mod own_url;
+pub(super) mod purge_duties;
 mod receive;
 mod replacement;
 pub(super) mod resume_fill;

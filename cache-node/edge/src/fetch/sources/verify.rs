@@ -10,20 +10,18 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use data_encoding::HEXLOWER;
 use futures::{StreamExt, stream};
 use ring::digest::{Context, SHA256};
-use shoal_http::message::digest::{self, Sha256};
-use shoal_http::message::hop::HeaderLookup;
+use shoal_http::message::digest::Sha256;
 use shoal_http::site::Site;
 use shoal_http::upstream::RequestPolicy;
 use shoal_proto::ObjectHead;
 use shoal_swarm::Live;
 use tokio::sync::watch;
 
+use crate::fetch::request::digests::{check_digests, expected_digests};
 use crate::fetch::request::types::{BodyError, BodyStream, FetchRequest, OriginResponse};
 use crate::fetch::response::body;
-use crate::origin::OriginError;
 use crate::tasks;
 
 /// The bytes of a growing object that one blocking task hashes.
@@ -46,15 +44,6 @@ struct VerifyingBody {
     left: Option<u64>,
     /// The most recent piece, held back because it may be the last.
     held: Option<Bytes>,
-}
-
-/// The digests that the whole body of such a response must have.
-fn expected_digests(policy: &RequestPolicy, status: u16, head: &impl HeaderLookup) -> Vec<Sha256> {
-    if status != 200 || !policy.verifies_headers {
-        return Vec::new();
-    }
-    let named = policy.digest.filter(|_| !digest::is_encoded(head));
-    named.into_iter().chain(digest::stated(head)).collect()
 }
 
 /// Wraps a whole body so that it fails before its end if it does not match `digests`.
@@ -100,25 +89,10 @@ impl FetchRequest {
         }
     }
 
-    /// Whether content with these headers must be verified, and so be stored whole.
-    pub(crate) fn has_digest(&self, head: &impl HeaderLookup) -> bool {
-        !expected_digests(&self.policy, 200, head).is_empty()
-    }
-
     /// Wraps a whole body so that it fails before its end if it does not match the digests in the
     /// URL and the head.
     pub(crate) fn verified(&self, body: BodyStream, head: &ObjectHead) -> BodyStream {
         verified(&self.site, self.list_digests(head), body, head.length)
-    }
-
-    /// Verifies an empty body at once: its head alone would be a complete response.
-    pub(crate) fn verify_if_empty(&self, response: &OriginResponse) -> Result<(), OriginError> {
-        if response.length != Some(0) {
-            return Ok(());
-        }
-        let digests = expected_digests(&self.policy, response.status.as_u16(), &response.headers);
-        check(&digests, self.site.name(), Context::new(&SHA256))
-            .map_err(|error| OriginError::Malformed { origin: self.site.origin(), reason: error.0 })
     }
 
     /// Wraps the bytes of a growing object from `start` on, so that they fail before their end if the
@@ -178,7 +152,7 @@ impl FetchRequest {
             hash = hashed.map_err(|error| error.to_string())?;
             batch = read?;
         }
-        check(&digests, self.site.name(), hash).map_err(|error| error.to_string())?;
+        check_digests(&digests, self.site.name(), hash).map_err(|error| error.to_string())?;
         withheld.send_replace(None);
         Ok(())
     }
@@ -219,7 +193,7 @@ impl VerifyingBody {
             };
             let Some(piece) = piece else {
                 let Some(hash) = self.hash.take() else { return Ok(None) };
-                check(&self.digests, &self.site, hash)?;
+                check_digests(&self.digests, &self.site, hash)?;
                 return Ok(Some(self.held.take().unwrap_or_default()));
             };
             if piece.is_empty() {
@@ -238,21 +212,6 @@ impl VerifyingBody {
             }
         }
     }
-}
-
-fn check(digests: &[Sha256], site: &str, hash: Context) -> Result<(), BodyError> {
-    let found = hash.finish();
-    let Some(expected) = digests.iter().find(|digest| found.as_ref() != *digest) else {
-        return Ok(());
-    };
-    let (expected, found) = (HEXLOWER.encode(expected), HEXLOWER.encode(found.as_ref()));
-    tracing::warn!(
-        site,
-        expected,
-        found,
-        "the origin's body does not match the SHA-256 digest in its URL or headers; nothing is stored"
-    );
-    Err(BodyError::new("the content does not have the digest that its URL or headers name"))
 }
 
 #[cfg(test)]

@@ -1,0 +1,127 @@
+//! The ranges that a client requests, and the repetition of a range that its signature covers.
+
+use std::ops::Range;
+
+use futures::{StreamExt, stream};
+use http::{HeaderMap, Method, StatusCode};
+use shoal_http::caching::parts;
+use shoal_http::message::range;
+use shoal_http::message::resume::{Continuation, is_transient};
+use shoal_http::upstream::AllowedConditions;
+
+use super::remaining_range::RemainingRange;
+use super::types::{BodyError, BodyStream, FetchError, FetchRequest, OriginResponse, Result};
+
+impl FetchRequest {
+    /// The ranges that the client wants of an object of that length; `None` for the whole.
+    pub(crate) fn requested_ranges(&self, length: u64) -> Option<Vec<Range<u64>>> {
+        let header = self.range.as_ref().map(|range| range.as_bytes());
+        match range::select(header, Some(length)) {
+            range::RangeSelection::Whole => None,
+            range::RangeSelection::Bytes(range) if range == (0..length) => None,
+            range::RangeSelection::Bytes(range) => Some(vec![range]),
+            range::RangeSelection::Several(ranges) => Some(ranges),
+            range::RangeSelection::Unsatisfiable => Some(Vec::new()),
+        }
+    }
+
+    /// The requested ranges, or a single range for the whole object.
+    pub(crate) fn ranges(&self, length: u64) -> Vec<Range<u64>> {
+        self.requested_ranges(length).unwrap_or_else(|| vec![0..length; 1])
+    }
+
+    /// Whether a response is a slice that is stored as a whole object, with the status `200`.
+    pub(crate) fn is_slice(&self, response: &OriginResponse) -> bool {
+        self.policy.conditions == AllowedConditions::Slice
+            && response.status == StatusCode::PARTIAL_CONTENT
+            && parts::received_range(&response.headers, response.length).is_some()
+            && !self.has_digest(&response.headers)
+    }
+}
+
+impl RemainingRange {
+    /// Sends the client's request with its `conditions` again, and keeps only this range of the body.
+    pub(crate) async fn repeat_signed_range(
+        &self,
+        conditions: &HeaderMap,
+    ) -> Result<(Continuation, OriginResponse)> {
+        let mut response =
+            self.inner.send_as_client(Method::GET, &self.request, conditions.clone()).await?;
+        if self.request.is_slice(&response) {
+            response.status = StatusCode::OK;
+        }
+        match parts::offset_in(response.head(), &self.whole, &self.range) {
+            Some(offset) => {
+                let end = self.range.end.min(self.whole.length.unwrap_or(0));
+                let body = window(response.body, offset, end.saturating_sub(self.range.start));
+                Ok((Continuation::AtOffset, OriginResponse { body, ..response }))
+            }
+            None if is_transient(response.status) => Ok((Continuation::Mismatch, response)),
+            None => Err(FetchError::OtherVersion { origin: self.request.site.origin() }),
+        }
+    }
+}
+
+/// The `length` bytes of a body that follow its first `skip` bytes.
+fn window(body: BodyStream, skip: u64, length: u64) -> BodyStream {
+    Box::pin(stream::try_unfold((body, skip, length), |(mut body, mut skip, left)| async move {
+        if left == 0 {
+            return Ok(None);
+        }
+        loop {
+            let early = || Err(BodyError::new("the response ended early"));
+            let piece = body.next().await.unwrap_or_else(early)?;
+            let size = piece.len() as u64;
+            if skip < size {
+                let end = size.min(skip.saturating_add(left));
+                let piece = piece.slice(skip as usize..end as usize);
+                return Ok(Some((piece, (body, 0, left - (end - skip)))));
+            }
+            skip -= size;
+        }
+    }))
+}
+
+/// Whether `stored` is the outline of the object to which a response with these headers belongs.
+fn is_outline_of(
+    request: &FetchRequest,
+    stored: &ObjectHead,
+    headers: &HeaderMap,
+    total: u64,
+) -> bool {
+    parts::total(stored) == Some(total)
+        && strong_tag(stored).as_ref() == headers.get(ETAG)
+        && !request.policy.is_rewritten(stored, headers)
+}
+
+/// The range that a `206` contains, and the length of the whole, if that object may be stored.
+fn received_range(
+    request: &FetchRequest,
+    classified: &ClassifiedResponse,
+) -> Option<(Range<u64>, u64)> {
+    let (status, headers, length) = classified.response.head();
+    let (range, total) = parts::received_range(headers, length)?;
+    let is_stored = status == StatusCode::PARTIAL_CONTENT
+        && request.range.is_some()
+        && request.ranges(total) == [range.clone()]
+        && classified.headers_of_whole(request, Some(total)).is_some();
+    is_stored.then_some((range, total))
+}
+
+/// Like [`received_range`], if the range can be stored in parts.
+fn storable_range(
+    request: &FetchRequest,
+    classified: &ClassifiedResponse,
+) -> Option<(Range<u64>, u64)> {
+    let headers = &classified.response.headers;
+    let has_parts = request.site.parts != InParts::Off
+        && parts::has_strong_tag(headers)
+        && !request.has_digest(headers);
+    received_range(request, classified).filter(|_| has_parts)
+}
+
+/// Whether a response contains a whole object that may be stored.
+fn is_storable_whole(request: &FetchRequest, classified: &ClassifiedResponse) -> bool {
+    classified.storable.is_ok()
+        || received_range(request, classified).is_some_and(|(range, total)| range == (0..total))
+}

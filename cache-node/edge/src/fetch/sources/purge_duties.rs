@@ -1,0 +1,64 @@
+//! What flights must do so that purges and writes reach their objects.
+
+use http::{HeaderMap, StatusCode};
+use shoal_http::keys::invalidate::find_linked_object;
+use shoal_http::keys::key::{object_key, purged_keys};
+use shoal_http::keys::label;
+use shoal_http::site::Site;
+use shoal_proto::ObjectKey;
+
+use crate::directory::{FenceVerdict, Grantor, ReportedFill, UrlPurge};
+use crate::fetch::FetcherState;
+use crate::fetch::flights::flight::FlightOutcome;
+use crate::fetch::heap::on_heap;
+use crate::fetch::request::types::{BaseRequest, FetchRequest};
+
+impl FetcherState {
+    /// Builds the purge target for a URL and all its variants.
+    pub(crate) fn purge_target(&self, site: &Site, key: ObjectKey) -> UrlPurge {
+        let variants = label::variants_label(&self.secret, site.name(), &key);
+        UrlPurge { key, site: site.name().to_owned(), variants }
+    }
+
+    /// Whether a purge prevents a flight's object from serving a request that has just arrived.
+    pub(crate) fn is_purged(&self, outcome: &FlightOutcome) -> bool {
+        let FlightOutcome::Found(found) = outcome else { return false };
+        match self.directory.verdict(found.head()) {
+            FenceVerdict::Clear => false,
+            // Usable if the policy allows serving it stale, or if the origin confirmed it, which is
+            // required on a node that is cut off.
+            FenceVerdict::Stale => !found.is_stale() && self.directory.knows_all_purges(),
+            FenceVerdict::Gone => true,
+        }
+    }
+
+    /// Reports a response that is about to be stored, so that writes to its URL can invalidate it.
+    /// A fill with a lease needs no report, nor does content with a digest, which cannot change.
+    pub(crate) async fn report_fill(
+        &self,
+        request: &FetchRequest,
+        grantor: Option<Grantor>,
+        status: StatusCode,
+        is_storable: bool,
+        requested_ms: u64,
+    ) {
+        let key = request.key;
+        let may_be_stored = is_storable || status == StatusCode::PARTIAL_CONTENT;
+        let is_leased = || {
+            let BaseRequest { site, client_authority: authority, target, .. } = &*request.base;
+            grantor == Some(Grantor::Tier)
+                // A writer does not know the key of a reader's signed link.
+                && find_linked_object(site, target).is_none()
+                && (object_key(&self.secret, site, authority, target) == key
+                    || purged_keys(&self.secret, site, authority, target).contains(&key))
+        };
+        if may_be_stored && request.policy.digest.is_none() && !is_leased() {
+            let labels = self.build_labels(request, &HeaderMap::new()).hashes;
+            let (directory, site) = (&self.directory, request.site.name());
+            let began_with_tier =
+                grantor.map_or_else(|| directory.has_session_lease(), |it| it == Grantor::Tier);
+            let fill = ReportedFill { key, site, labels: &labels, requested_ms, began_with_tier };
+            on_heap(|| directory.report_fill(fill)).await;
+        }
+    }
+}
