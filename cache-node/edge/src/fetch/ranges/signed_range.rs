@@ -254,3 +254,47 @@ impl Fetcher {
         Ok(request.pass(classified.response))
     }
 }
+
+/// Whether `stored` is the outline of the object to which a response with these headers belongs.
+fn is_outline_of(
+    request: &FetchRequest,
+    stored: &ObjectHead,
+    headers: &HeaderMap,
+    total: u64,
+) -> bool {
+    parts::total(stored) == Some(total)
+        && strong_tag(stored).as_ref() == headers.get(ETAG)
+        && !request.policy.is_rewritten(stored, headers)
+}
+
+/// The range that a `206` contains, and the length of the whole, if that object may be stored.
+fn received_range(
+    request: &FetchRequest,
+    classified: &ClassifiedResponse,
+) -> Option<(Range<u64>, u64)> {
+    let (status, headers, length) = classified.response.head();
+    let (range, total) = parts::received_range(headers, length)?;
+    let is_stored = status == StatusCode::PARTIAL_CONTENT
+        && request.range.is_some()
+        && request.ranges(total) == [range.clone()]
+        && classified.headers_of_whole(request, Some(total)).is_some();
+    is_stored.then_some((range, total))
+}
+
+/// Like [`received_range`], if the range can be stored in parts.
+fn storable_range(
+    request: &FetchRequest,
+    classified: &ClassifiedResponse,
+) -> Option<(Range<u64>, u64)> {
+    let headers = &classified.response.headers;
+    let has_parts = request.site.parts != InParts::Off
+        && parts::has_strong_tag(headers)
+        && !request.has_digest(headers);
+    received_range(request, classified).filter(|_| has_parts)
+}
+
+/// Whether a response contains a whole object that may be stored.
+fn is_storable_whole(request: &FetchRequest, classified: &ClassifiedResponse) -> bool {
+    classified.storable.is_ok()
+        || received_range(request, classified).is_some_and(|(range, total)| range == (0..total))
+}

@@ -22,7 +22,7 @@ use crate::fetch::flights::job::{FlightJob, FlightPurpose, FlightStep, OwnerRepl
 use crate::fetch::gate::commit::NewObject;
 use crate::fetch::gate::verdict::CopyVerdict;
 use crate::fetch::heap::on_heap;
-use crate::fetch::request::types::{FetchRequest, Lookup};
+use crate::fetch::request::types::{Extent, FetchRequest, Lookup};
 use crate::fetch::response::found::FoundObject;
 use crate::membership::owners::{find_owner, find_source};
 use crate::metrics::ResponseSource;
@@ -40,7 +40,8 @@ impl FetcherState {
         flight: &Flight,
     ) -> Result<FoundObject, OwnerReply> {
         let is_plain = !request.is_from_node
-            && request.part().is_none()
+            // Other requests come from body streams, which a slow client may leave unpolled.
+&& matches!(request.extent, Extent::Wanted)
             && request.avoid.is_none()
             && request.authorization.is_none()
             && request.signed_range.is_none()
