@@ -5,6 +5,7 @@ use shoal_origin::rng::Xoshiro256;
 
 use crate::campaigns::generate_campaign;
 use crate::catalogue::{PARTS_FROM_BYTES, generate_upstream};
+use crate::changing_tags::generate_changing_tags;
 use crate::closings::generate_closing;
 use crate::compression::add_compression;
 use crate::guards::add_guards;
@@ -53,6 +54,9 @@ pub(crate) fn generate_scenario(seed: u64) -> Scenario {
         return scenario;
     }
     if let Some(scenario) = generate_closing(&mut rng, seed) {
+        return scenario;
+    }
+    if let Some(scenario) = generate_changing_tags(&mut rng, seed) {
         return scenario;
     }
     let scenario = generate_upstream(&mut rng, seed);

@@ -36,6 +36,7 @@
 mod ballast;
 mod campaigns;
 mod catalogue;
+mod changing_tags;
 mod client;
 mod closings;
 mod cluster;

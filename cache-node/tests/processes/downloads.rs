@@ -94,6 +94,10 @@ impl QuirkyOrigin {
             None => "HTTP/1.1 200 OK\r\n".to_owned(),
         };
         head.push_str("cache-control: max-age=3600\r\n");
+        if !self.pause.is_zero() {
+            // Tests with a slow origin count the bytes of one connection.
+            head.push_str("accept-ranges: none\r\n");
+        }
         if !self.untagged {
             head.push_str(&format!("etag: {tag}\r\n"));
         }
@@ -185,6 +189,24 @@ fn downloads_from_inconsistent_origins_complete() {
         download(site.edge(0), "bytes=-1000", &file[FILE - 1000..]);
         download(site.edge(1), "bytes=0-", &file);
         download(site.edge(0), "", &file);
+    }
+}
+
+#[test]
+fn whole_files_arrive_although_the_tag_differs_between_requests() {
+    let cluster = share_cluster(2);
+    let file = generate_file();
+    for (parts, servers) in [("all", usize::MAX), ("ranges", usize::MAX), ("all", 3)] {
+        let (origin, _) = QuirkyOrigin { servers, ..QuirkyOrigin::default() }.start();
+        let site = cluster.add_site_with(origin.url(), serde_json::json!({ "parts": parts }));
+        if parts == "ranges" {
+            for end in [2 * MIB, 3 * MIB] {
+                download(site.edge(0), &format!("bytes=0-{end}"), &file[..=end]);
+            }
+        }
+        for node in [0, 1] {
+            download(site.edge(node), "", &file);
+        }
     }
 }
 
@@ -285,9 +307,10 @@ fn for_each_range(case: impl Fn(&str) + Sync) {
 fn a_range_far_ahead_does_not_wait_for_a_running_download() {
     let cluster = share_cluster(2);
     let file = generate_file();
-    for first in ["", "bytes=0-"] {
+    for (first, untagged) in [("", false), ("", true), ("bytes=0-", false)] {
         let gate = OriginGate::default();
-        let (origin, _) = QuirkyOrigin::default().start_gated(gate.clone());
+        let (origin, _) =
+            QuirkyOrigin { untagged, ..QuirkyOrigin::default() }.start_gated(gate.clone());
         let site = cluster.add_site(origin.url());
         std::thread::scope(|scope| {
             scope.spawn(|| leave_after(site.edge(0), first, UNGATED_BYTES + MIB));

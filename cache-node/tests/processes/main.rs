@@ -97,6 +97,7 @@ mod skip;
 mod slow_clients;
 mod slow_peers;
 mod spellings;
+mod split_fills;
 mod stale_copies;
 mod tag_purges;
 mod tiers;

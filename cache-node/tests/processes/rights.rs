@@ -104,9 +104,11 @@ impl AuthenticatingOrigin {
             }
             _ => ("200 OK", String::new(), whole),
         };
+        // Tests with a slow origin count the bytes of one connection.
+        let single = if pause_ms > 0 { "Accept-Ranges: none\r\n" } else { "" };
         write!(
             out,
-            "HTTP/1.1 {status}\r\nCache-Control: {control}\r\nETag: {tag}\r\n{range}\
+            "HTTP/1.1 {status}\r\nCache-Control: {control}\r\nETag: {tag}\r\n{range}{single}\
              Content-Length: {}\r\n\r\n",
             bytes.len()
         )?;

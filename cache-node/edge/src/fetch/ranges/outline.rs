@@ -490,7 +490,10 @@ async fn split_into_parts(rest: &RemainingRange, classified: ClassifiedResponse)
     let complete = range_fill.complete();
     range_fill.start().await;
     let RemainingRange { inner, request, whole, .. } = rest.clone();
-    let whole =
-        Assembly { current_part, ..Assembly::new(&Fetcher { inner }, &request, Arc::new(whole)) };
+    let whole = Assembly {
+        current_part,
+        is_filled_together: false,
+        ..Assembly::new(&Fetcher { inner }, &request, Arc::new(whole))
+    };
     Box::pin(before.chain(whole.stream(complete)).chain(after))
 }

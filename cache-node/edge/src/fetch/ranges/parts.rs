@@ -75,6 +75,8 @@ pub(crate) struct Assembly {
     pub(crate) head: Arc<ObjectHead>,
     /// The part that the client is currently reading.
     pub(crate) current_part: Arc<watch::Sender<u32>>,
+    /// Each part is requested separately, so that nodes fill the object together.
+    pub(super) is_filled_together: bool,
     /// Parts that were found before the response began. A second lookup would count as another use.
     pub(super) found_parts: Arc<Mutex<Vec<(ObjectPart, FoundObject)>>>,
 }
@@ -129,14 +131,20 @@ impl Fetcher {
 impl Assembly {
     /// Creates an assembly for a client that has not read any part yet.
     pub(crate) fn new(fetcher: &Fetcher, request: &FetchRequest, head: Arc<ObjectHead>) -> Self {
-        let (fetcher, request) = (fetcher.clone(), request.clone());
-        Self { fetcher, request, head, current_part: Arc::default(), found_parts: Arc::default() }
+        Self {
+            fetcher: fetcher.clone(),
+            request: request.clone(),
+            head,
+            is_filled_together: request.site.parts == InParts::All,
+            current_part: Arc::default(),
+            found_parts: Arc::default(),
+        }
     }
 
     /// How far the client reads; `end` is one past its last part. Returns `None` if nodes fill the
     /// object together, since each part is then requested separately.
     fn read_progress(&self, end: u32) -> Option<ReadProgress> {
-        let together = self.request.site.parts == InParts::All;
+        let together = self.is_filled_together;
         (!together).then(|| ReadProgress {
             whole: self.request.key,
             end,
@@ -236,7 +244,7 @@ impl Assembly {
         let rest = RemainingRange::new(&inner, &self.request, whole, range.clone());
         // Dropped with the stream, which tells the read-ahead task that the reader has left.
         let read = Arc::new(());
-        let together = self.request.site.parts == InParts::All;
+        let together = self.is_filled_together;
         if together && numbers.len() > 2 * PARTS_AHEAD {
             let ahead = self.clone().fetch_own_parts(numbers.clone(), Arc::downgrade(&read));
             inner.tasks.spawn("parts-ahead", trace::carried(ahead));

@@ -1,0 +1,163 @@
+//! Tests fills that use several connections, and ranges of content with a digest. The origin holds
+//! its whole responses back at a gate, so no test depends on speed.
+
+use std::io::Write;
+use std::ops::Range;
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use serde_json::json;
+
+use crate::common::{
+    AfterReply, OriginGate, ScriptedOrigin, Site, answer, digest, generate_bytes, share_cluster,
+    until,
+};
+use crate::publication::until_published;
+
+const MIB: usize = 1024 * 1024;
+const LENGTH: usize = 9 * MIB + 777;
+const UNGATED_BYTES: usize = 300_000;
+const FOOTER: Range<usize> = LENGTH - 500..LENGTH;
+const DEADLINE: Duration = Duration::from_secs(30);
+static FILE: LazyLock<Vec<u8>> = LazyLock::new(|| generate_bytes(0, LENGTH));
+static DIGEST: LazyLock<String> = LazyLock::new(|| digest(&FILE));
+
+/// Starts a store that answers ranges with `range_status`. Each response has the header `lines`.
+fn start_store(body: Vec<u8>, range_status: u16, lines: &str) -> (ScriptedOrigin, OriginGate) {
+    let gate = OriginGate::default();
+    let held = gate.clone();
+    let lines = format!("cache-control: max-age=600\r\netag: \"1\"\r\n{lines}");
+    let store = ScriptedOrigin::start(move |request, out| match (request.range, range_status) {
+        _ if request.target.contains("sig=") && request.earlier_requests > 0 => {
+            answer(request, out, 403, "", b"")
+        }
+        (None, _) | (_, 200) => {
+            write!(out, "HTTP/1.1 200 OK\r\ncontent-length: {LENGTH}\r\n{lines}\r\n")?;
+            out.write_all(&body[..UNGATED_BYTES])?;
+            held.wait();
+            out.write_all(&body[UNGATED_BYTES..]).map(|()| AfterReply::Keep)
+        }
+        (Some((first, last)), 206) => {
+            let last = last.min(LENGTH - 1);
+            let lines = format!("{lines}content-range: bytes {first}-{last}/{LENGTH}");
+            answer(request, out, 206, &lines, &body[first..=last])
+        }
+        (_, status) => answer(request, out, status, "", b""),
+    });
+    (store, gate)
+}
+
+fn name_blob() -> String {
+    format!("/v2/app/blobs/{}", *DIGEST)
+}
+
+fn read_range(site: &Site, node: usize, target: &str, range: &Range<usize>) -> Option<Vec<u8>> {
+    let text = format!("bytes={}-{}", range.start, range.end - 1);
+    let reply = site.edge(node).request("GET", target, &[("range", &text)]).ok()?;
+    (reply.head.status == 206).then_some(reply.body)
+}
+
+#[track_caller]
+fn assert_range(site: &Site, node: usize, target: &str, range: Range<usize>) {
+    let body = read_range(site, node, target, &range);
+    assert!(body.as_deref() == Some(&FILE[range.clone()]), "node {node}, {range:?}");
+}
+
+#[test]
+fn distant_ranges_at_any_node_join_the_fill_through_single_use_redirects() {
+    let cluster = share_cluster(2);
+    let (store, gate) = start_store(FILE.clone(), 206, "");
+    let host = store.url().replace("127.0.0.1", "localhost");
+    let registry = ScriptedOrigin::start(move |request, out| {
+        let location = format!("location: {host}/file?sig={}", request.earlier_requests);
+        answer(request, out, 307, &format!("cache-control: max-age=600\r\n{location}"), b"")
+    });
+    let site =
+        cluster.add_site_with(registry.url(), json!({ "digests": true, "follow": ["localhost"] }));
+    let blob = name_blob();
+    assert_range(&site, 0, &blob, FOOTER);
+    assert_range(&site, 1, &blob, 5 * MIB + 7..6 * MIB + 7);
+    assert_range(&site, 1, &blob, FOOTER);
+    gate.open();
+    for node in [0, 1] {
+        assert!(site.edge(node).get(&blob).unwrap().body == *FILE);
+    }
+    let mut ranges: Vec<_> = registry.requests_for(&blob).iter().map(|it| it.range).collect();
+    assert_eq!(ranges.remove(0), None);
+    let mut ranges: Vec<_> = ranges.into_iter().map(Option::unwrap).collect();
+    ranges.sort_unstable();
+    assert!(ranges.iter().all(|it| it.0 % (MIB / 4) == 0), "a client's own range: {ranges:?}");
+    assert!(ranges.windows(2).all(|pair| pair[0].0 < pair[1].0), "{ranges:?}");
+}
+
+#[test]
+fn ranges_never_add_up_to_a_body_with_a_wrong_digest() {
+    let cluster = share_cluster(2);
+    for node in [0, 1] {
+        let mut wrong = FILE.clone();
+        wrong[7 * MIB] ^= 1;
+        let (store, gate) = start_store(wrong, 206, "");
+        let site = cluster.add_site_with(store.url(), json!({ "digests": true }));
+        let blob = name_blob();
+        assert_range(&site, 0, &blob, FOOTER);
+        assert!(read_range(&site, node, &blob, &(6 * MIB..LENGTH)).is_some());
+        let first = format!("bytes=0-{}", 6 * MIB - 1);
+        let rest = site.edge(node).stream("GET", &blob, &[("range", &first)], &mut |_| {
+            gate.open();
+            Ok(())
+        });
+        assert!(rest.is_err(), "node {node}: {rest:?}");
+        let whole = site.edge(node).get(&blob);
+        assert!(!whole.is_ok_and(|reply| reply.head.status == 200), "node {node}");
+    }
+}
+
+#[test]
+fn a_fill_continues_if_its_origin_ignores_or_refuses_ranges() {
+    let cluster = share_cluster(1);
+    for status in [200, 416, 429] {
+        let (store, gate) = start_store(FILE.clone(), status, "");
+        let site = cluster.add_site_with(store.url(), json!({ "digests": true }));
+        let blob = name_blob();
+        std::thread::scope(|scope| {
+            scope.spawn(|| assert_range(&site, 0, &blob, FOOTER));
+            until("a range request", DEADLINE, || (store.requests() > 1).then_some(()));
+            gate.open();
+        });
+        assert!(site.edge(0).get(&blob).unwrap().body == *FILE, "{status}");
+        let requests = store.requests_for(&blob);
+        assert_eq!(requests.iter().filter(|it| it.range.is_none()).count(), 1, "{status}");
+        assert!(status == 429 || requests.len() == 2, "{status}: {requests:?}");
+    }
+}
+
+#[test]
+fn a_footer_does_not_fetch_its_file_but_larger_ranges_do() {
+    let cluster = share_cluster(1);
+    let lines = format!("x-linked-etag: \"{}\"\r\n", DIGEST.trim_start_matches("sha256:"));
+    let (store, gate) = start_store(FILE.clone(), 206, &format!("{lines}accept-ranges: none\r\n"));
+    gate.open();
+    let site = cluster.add_site_with(store.url(), json!({ "digests": true }));
+    let list_starts = || -> Vec<_> {
+        store.requests_for("/table").iter().map(|it| it.range.map(|range| range.0)).collect()
+    };
+    for range in [FOOTER, 8 * MIB..8 * MIB + 65_536, 0..4 * MIB, 4 * MIB..LENGTH] {
+        assert_range(&site, 0, "/table", range);
+    }
+    assert_eq!(list_starts(), [Some(FOOTER.start), Some(8 * MIB), None]);
+}
+
+#[test]
+fn cache_status_names_the_source_of_the_parts() {
+    let cluster = share_cluster(3);
+    let (store, _) = start_store(FILE.clone(), 206, "");
+    let site = cluster.add_site(store.url());
+    assert_range(&site, 0, "/film", 0..100);
+    until_published(&cluster, &site.url("/film"), 2, 3);
+    // One of these nodes gets the outline from a peer.
+    for node in [1, 2] {
+        let range = format!("bytes={0}-{0}", node * MIB);
+        let head = site.edge(node).request("GET", "/film", &[("range", &range)]).unwrap().head;
+        assert!(head.header("cache-status").contains("detail=origin"), "{head:?}");
+    }
+}
