@@ -375,13 +375,11 @@ async fn open_store(running: &RunningMember, cache: &CacheConfig) -> Result<Arc<
     let config = &cache.store;
     let sizing = Sizing {
         nodes_on_disk: config.budget_bytes.is_none().then_some(config.disk_nodes),
-        objects_within_memory: match config.objects_max {
-            Some(_) => None,
-            None => Some(memory::cache_limit_bytes(
-                machine::memory_bytes().unwrap_or(u64::MAX),
-                running.config.node.role,
-            )),
-        },
+        derives_objects: config.objects_max.is_none(),
+        machine_memory_bytes: memory::cache_limit_bytes(
+            machine::memory_bytes().unwrap_or(u64::MAX),
+            running.config.node.role,
+        ),
         keep_free_percent: config.keep_free_percent,
     };
     let config = StoreConfig {

@@ -5,44 +5,17 @@
 //! budget do not include them. A key is never borrowed while the disk has it.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use shoal_proto::limits::SMALL_OBJECT_BYTES_MAX;
 use shoal_proto::{Manifest, ObjectHead, ObjectKey, Refresh};
 
 use super::body::Body;
-use super::memory::{CachedManifest, copy_header_values};
+use super::memory::{BorrowedObject, CachedManifest, REPORTED_USES_MAX, copy_header_values};
 use super::shared::StoreState;
 use super::{FileId, Hit, Result, Store, StoredObject, read};
 use crate::metrics::ResponseSource;
-
-/// Cap on the uses per report. A higher count would not change what the owner evicts.
-const REPORTED_USES_MAX: u8 = 2;
-
-/// A borrowed object with all its chunks.
-#[derive(Clone, Debug)]
-pub(super) struct BorrowedObject {
-    pub(super) described: Arc<CachedManifest>,
-    pub(super) chunks: Arc<[Bytes]>,
-    /// Hits since the last report to the owner.
-    uses: Arc<AtomicU8>,
-}
-
-impl BorrowedObject {
-    fn count_use(self) -> Self {
-        // Written only if it changes, since readers on all cores share the cache line.
-        let uses = self.uses.load(Ordering::Relaxed);
-        if uses < REPORTED_USES_MAX {
-            self.uses.store(uses + 1, Ordering::Relaxed);
-        }
-        self
-    }
-
-    pub(super) fn head(&self) -> &ObjectHead {
-        self.described.manifest.head()
-    }
-}
 
 impl StoreState {
     /// Offers an object to the memory cache, and opens it.
@@ -133,11 +106,8 @@ impl Store {
 
     /// Counts the uses of a copy that another node has borrowed; false if the disk lacks the object.
     pub fn add_uses(&self, key: &ObjectKey, count: u32) -> bool {
-        let table = read(&self.shared.table);
-        for _ in 0..count.min(REPORTED_USES_MAX.into()) {
-            table.on_use(key);
-        }
-        table.get(key).is_some()
+        let count = count.min(REPORTED_USES_MAX.into()) as u8;
+        read(&self.shared.table).use_entry(key, count, |entry| entry.map(|_| ())).is_some()
     }
 
     /// Drops the key's object if it is borrowed.

@@ -4,8 +4,7 @@
 //! The list of damaged chunks is only in memory. After a restart, readers and [`Store::verify`] find
 //! them again.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use shoal_proto::ObjectKey;
@@ -13,9 +12,6 @@ use shoal_proto::ObjectKey;
 use super::error::Result;
 use super::shared::StoreState;
 use super::{FileId, Store, StoredObject, lock, read};
-
-/// The damaged chunks of protected objects, by key and file. No set is empty.
-pub(super) type DamagedChunks = Mutex<BTreeMap<(ObjectKey, FileId), BTreeSet<u32>>>;
 
 impl Store {
     /// The keys of the protected objects that are known to have damaged chunks.
@@ -77,15 +73,5 @@ impl StoredObject {
 
     fn damage_key(&self) -> (ObjectKey, FileId) {
         (self.manifest().head().key, self.body.id())
-    }
-}
-
-impl StoreState {
-    /// Whether an object is protected, and may have intact chunks besides a damaged one. Blocks.
-    pub(super) fn is_mendable(&self, key: &ObjectKey, file: FileId) -> bool {
-        let is_kept = read(&self.table)
-            .get(key)
-            .is_some_and(|entry| entry.file == file && entry.is_protected && entry.chunks > 1);
-        is_kept && !matches!(self.disk.bodies.length(file), Ok(None))
     }
 }

@@ -22,7 +22,11 @@ const PROBE_KEY: &[u8] = b"probe";
 /// limits below. Both keep deleted objects, so they fill up even if the store is much smaller.
 const BUDGET_PART: u64 = 16;
 const BUFFER_BYTES_MIN: usize = 1024 * 1024;
-const BLOCK_CACHE_BYTES_MAX: usize = 32 * 1024 * 1024;
+const BLOCK_CACHE_BYTES: usize = 32 * 1024 * 1024;
+/// The block cache of a large store grows further, to the smaller of these parts of budget and memory.
+/// Write buffers do not, since the disk's reserve must hold them.
+const LARGE_BUDGET_PART: u64 = 2048;
+const MEMORY_PART: u64 = 32;
 /// Few shards, so that each has room for the index of a table file written by an earlier version.
 const BLOCK_CACHE_SHARD_BITS: i32 = 2;
 const WRITE_BUFFER_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -34,8 +38,10 @@ const LOG_BUFFERS_MAX: u64 = 2;
 /// bodies of a full store, so compacting less often saves writes, but keeps evicted bodies on disk
 /// longer.
 const COMPACT_AFTER_BUFFERS: i32 = 6;
-const TABLE_FILES_OPEN_MAX: i32 = 128;
-const BACKGROUND_JOBS_MAX: i32 = 2;
+/// These two grow with the block cache, up to [`GROWTH_MAX`] times.
+const TABLE_FILES_OPEN: i32 = 128;
+const BACKGROUND_JOBS: i32 = 2;
+const GROWTH_MAX: usize = 4;
 const BLOOM_BITS_PER_KEY: f64 = 10.0;
 /// The share of a write buffer for its Bloom filter, which lets most lookups skip the buffer.
 const WRITE_BUFFER_FILTER_SHARE: f64 = 0.02;
@@ -50,17 +56,14 @@ pub(super) struct CatalogMemory {
 }
 
 impl CatalogMemory {
-    /// The limits for large stores.
-    pub(super) const MAX: Self = Self {
-        block_cache_bytes: BLOCK_CACHE_BYTES_MAX,
-        write_buffer_bytes: WRITE_BUFFER_BYTES_MAX,
-    };
-
-    /// PURE. Computes the limits for a store with this budget.
-    pub(super) fn for_budget(budget_bytes: u64) -> Self {
-        let bytes = usize::try_from(budget_bytes / BUDGET_PART).unwrap_or(usize::MAX);
+    /// PURE. Computes the limits for a store with this budget, on a machine with this memory.
+    pub(super) fn new(budget_bytes: u64, memory_bytes: u64) -> Self {
+        let to_size = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
+        let bytes = to_size(budget_bytes / BUDGET_PART);
+        let grown_bytes =
+            to_size((budget_bytes / LARGE_BUDGET_PART).min(memory_bytes / MEMORY_PART));
         Self {
-            block_cache_bytes: bytes.clamp(BUFFER_BYTES_MIN, BLOCK_CACHE_BYTES_MAX),
+            block_cache_bytes: bytes.clamp(BUFFER_BYTES_MIN, BLOCK_CACHE_BYTES).max(grown_bytes),
             write_buffer_bytes: bytes.clamp(BUFFER_BYTES_MIN, WRITE_BUFFER_BYTES_MAX),
         }
     }
@@ -116,8 +119,9 @@ fn options(memory: CatalogMemory) -> (Options, Vec<ColumnFamilyDescriptor>) {
     options.set_paranoid_checks(true);
     options.set_db_write_buffer_size(WRITE_BUFFERS_MAX * write_buffer_bytes);
     options.set_max_total_wal_size(LOG_BUFFERS_MAX * write_buffer_bytes as u64);
-    options.set_max_open_files(TABLE_FILES_OPEN_MAX);
-    options.set_max_background_jobs(BACKGROUND_JOBS_MAX);
+    let growth = (block_cache_bytes / BLOCK_CACHE_BYTES).clamp(1, GROWTH_MAX) as i32;
+    options.set_max_open_files(growth * TABLE_FILES_OPEN);
+    options.set_max_background_jobs(growth * BACKGROUND_JOBS);
     // A writer that spins while it waits for another takes that writer's CPU on a small machine.
     options.set_enable_write_thread_adaptive_yield(false);
     options.set_log_level(LogLevel::Warn);
@@ -164,16 +168,21 @@ mod tests {
     const MIB: u64 = 1024 * 1024;
 
     #[test]
-    fn large_stores_get_the_largest_buffers() {
-        assert_eq!(CatalogMemory::for_budget(512 * MIB), CatalogMemory::MAX);
-        assert_eq!(CatalogMemory::for_budget(u64::MAX), CatalogMemory::MAX);
+    fn block_cache_grows_with_both_the_budget_and_the_memory() {
+        for (budget_gib, memory_gib, cache_mib) in
+            [(1, 64, 32), (2048, 0, 32), (2048, 16, 512), (256, 64, 128)]
+        {
+            let memory = CatalogMemory::new(budget_gib << 30, memory_gib << 30);
+            assert_eq!(memory.block_cache_bytes >> 20, cache_mib);
+            assert_eq!(memory.write_buffer_bytes, WRITE_BUFFER_BYTES_MAX);
+        }
     }
 
     #[test]
     fn memory_of_a_small_catalog_does_not_grow_with_evicted_objects() {
         const STORED: u64 = 200;
         let dir = tempfile::tempdir().unwrap();
-        let db = open(dir.path(), CatalogMemory::for_budget(16 * MIB)).unwrap();
+        let db = open(dir.path(), CatalogMemory::new(16 * MIB, 0)).unwrap();
         let bodies = db.cf_handle(BODIES).unwrap();
         let body = vec![7; 20_000];
         for number in 0..4 * STORED {

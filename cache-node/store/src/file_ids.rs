@@ -4,13 +4,38 @@
 //! would rewrite the older bodies too. The first byte names a file's directory, so it also advances
 //! regularly. Two processes are less likely to share a number than with random numbers.
 
+use std::fmt;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::FileId;
+use shoal_base::clock;
 
 /// How many consecutive bodies share a directory.
 const DIRECTORY_RUN: u64 = 4_096;
+
+/// The number of a body, which names its file or its row in the catalog.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct FileId(pub(super) u64);
+
+impl FileId {
+    /// Generates a random number. Numbers must never be reused: after a power failure, the catalog
+    /// may have lost the deletion of an earlier file.
+    pub(super) fn random() -> std::io::Result<Self> {
+        clock::random_u64().map(Self)
+    }
+
+    /// Parses exactly what `Display` writes.
+    pub(super) fn parse(name: &str) -> Option<Self> {
+        let id = u64::from_str_radix(name, 16).ok().map(Self)?;
+        (id.to_string() == name).then_some(id)
+    }
+}
+
+impl fmt::Display for FileId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}", self.0)
+    }
+}
 
 /// The source of a store's body numbers.
 #[derive(Debug, Default)]

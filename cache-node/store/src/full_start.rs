@@ -12,7 +12,8 @@ use std::path::Path;
 use super::FileId;
 use super::bodies::Bodies;
 use super::error::Result;
-use super::room::{reserve_bytes, space};
+use super::room::space;
+use super::sizing::reserve_bytes;
 
 /// Bytes to free if the size of the disk is unknown.
 const UNKNOWN_RESERVE_BYTES: u64 = 64 * 1024 * 1024;

@@ -8,19 +8,18 @@
 use std::any::Any;
 use std::collections::HashMap;
 use std::ops::Range;
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, RwLock};
 
 use bytes::Bytes;
 use foldhash::fast::RandomState;
 use prometheus::IntGauge;
 use shoal_kernel::Pages;
-use shoal_proto::{Header, Manifest, ObjectId, ObjectKey};
+use shoal_proto::{Header, Manifest, ObjectHead, ObjectId, ObjectKey};
 
-use super::borrowed::BorrowedObject;
-use super::eviction::S3Fifo;
+use super::eviction::Policy;
 use super::pages::Pager;
 use super::slices::Buffers;
-use super::table::key_prefix;
 use super::{FileId, lock, read, write};
 
 /// Overhead of an entry besides its data, in bytes: map, queue and allocation.
@@ -74,6 +73,33 @@ pub(super) fn copy_header_values(headers: &mut [Header]) {
     }
 }
 
+/// Cap on the uses per report. This many make an object popular at its owner.
+pub(super) const REPORTED_USES_MAX: u8 = 2;
+
+/// A borrowed object with all its chunks.
+#[derive(Clone, Debug)]
+pub(super) struct BorrowedObject {
+    pub(super) described: Arc<CachedManifest>,
+    pub(super) chunks: Arc<[Bytes]>,
+    /// Hits since the last report to the owner.
+    pub(super) uses: Arc<AtomicU8>,
+}
+
+impl BorrowedObject {
+    pub(super) fn count_use(self) -> Self {
+        // Written only if it changes, since readers on all cores share the cache line.
+        let uses = self.uses.load(Ordering::Relaxed);
+        if uses < REPORTED_USES_MAX {
+            self.uses.store(uses + 1, Ordering::Relaxed);
+        }
+        self
+    }
+
+    pub(super) fn head(&self) -> &ObjectHead {
+        self.described.manifest.head()
+    }
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum CachePart {
     Manifest,
@@ -85,7 +111,8 @@ enum CachePart {
 type CacheSlot = (FileId, CachePart);
 
 fn slot_for_key(key: &ObjectKey) -> CacheSlot {
-    (FileId(key_prefix(key)), CachePart::Borrowed)
+    let prefix = key.as_bytes().first_chunk().map_or(0, |first| u64::from_be_bytes(*first));
+    (FileId(prefix), CachePart::Borrowed)
 }
 
 #[derive(Clone, Debug)]
@@ -102,7 +129,7 @@ enum CachedValue {
 struct MemoryState {
     /// Clients cannot choose these keys, so a fast hash is safe.
     held: HashMap<CacheSlot, CachedValue, RandomState>,
-    eviction: S3Fifo<CacheSlot>,
+    eviction: Policy<CacheSlot>,
 }
 
 impl MemoryState {
@@ -137,7 +164,7 @@ pub(super) struct MemoryCache {
 impl MemoryCache {
     /// Creates the cache. Its chunks are counted in `buffers`.
     pub(super) fn new(limit_bytes: u64, gauge: IntGauge, buffers: Buffers) -> Self {
-        let state = MemoryState { held: HashMap::default(), eviction: S3Fifo::new(limit_bytes) };
+        let state = MemoryState { held: HashMap::default(), eviction: Policy::default() };
         let pager = Mutex::new(Pager::new(buffers.clone()));
         Self { limit_bytes, gauge, buffers, pager, state: RwLock::new(state) }
     }
@@ -224,7 +251,7 @@ impl MemoryCache {
         }
     }
 
-    /// Returns the manifest and the chunk of an object with one chunk; does not count as a use.
+    /// Returns the manifest and the chunk of an object with one chunk, and counts a use.
     pub(super) fn whole(&self, file: FileId) -> Option<(Arc<CachedManifest>, Bytes)> {
         let state = read(&self.state);
         let CachedValue::Manifest(described) = state.held.get(&(file, CachePart::Manifest))? else {
@@ -233,15 +260,12 @@ impl MemoryCache {
         let CachedValue::Chunk(chunk) = state.held.get(&(file, CachePart::Chunk(0)))? else {
             return None;
         };
-        let is_all = described.manifest.length() == chunk.len() as u64;
-        is_all.then(|| (Arc::clone(described), chunk.clone()))
-    }
-
-    /// Counts a use of the manifest and chunk that [`MemoryCache::whole`] returned.
-    pub(super) fn count_whole_use(&self, file: FileId) {
-        let state = read(&self.state);
+        if described.manifest.length() != chunk.len() as u64 {
+            return None;
+        }
         state.eviction.on_use(&(file, CachePart::Manifest));
         state.eviction.on_use(&(file, CachePart::Chunk(0)));
+        Some((Arc::clone(described), chunk.clone()))
     }
 
     /// Caches a chunk. Its bytes must not be a slice of a larger allocation, which would need more
@@ -258,7 +282,7 @@ impl MemoryCache {
         let charge = chunk.len() as u64 + ENTRY_BYTES;
         let mut state = write(&self.state);
         let is_admitted = state.eviction.bytes() + charge <= self.limit_bytes
-            || state.eviction.on_offer(&(file, CachePart::Chunk(index)), charge);
+            || state.eviction.on_offer(&(file, CachePart::Chunk(index)));
         drop(state);
         if is_admitted {
             self.put_chunk(file, index, chunk.clone());
@@ -354,6 +378,12 @@ impl MemoryCache {
     }
 
     fn remove(&self, slots: &[CacheSlot]) {
+        // Evicted objects are rarely in memory, and the exclusive lock would stall all hits.
+        let state = read(&self.state);
+        if !slots.iter().any(|slot| state.held.contains_key(slot)) {
+            return;
+        }
+        drop(state);
         let mut state = write(&self.state);
         let mut freed = Vec::new();
         for slot in slots {

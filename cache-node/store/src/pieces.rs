@@ -7,8 +7,7 @@
 //! only try-lock the file.
 
 use std::slice::from_ref;
-use std::sync::atomic::Ordering;
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use shoal_proto::wire::WireError;
@@ -21,8 +20,7 @@ use super::error::{Result, StoreError};
 use super::memory::CachedManifest;
 use super::object::StoredObject;
 use super::record::{BodyRow, has_own_file};
-use super::shared::{StoreState, Turn};
-use super::table::{EvictedPart, TableEntry};
+use super::shared::StoreState;
 use super::{FileId, Store, charge, read, write};
 
 impl Store {
@@ -132,7 +130,7 @@ impl StoredObject {
         let here = read(&shared.table)
             .get(&key)
             .filter(|e| e.file == self.body.id())
-            .map(TableEntry::bytes);
+            .map(|entry| entry.bytes());
         let charge_bytes = here.ok_or(StoreError::NotFound { key })? + growth.bytes();
         shared.disk.catalog.update(&key, None, |record| {
             (record.absent, record.charge_bytes) = (absent.bits_with(chunk), charge_bytes);
@@ -146,51 +144,12 @@ impl StoredObject {
 }
 
 impl StoreState {
-    /// Frees the space of evicted chunks and returns the number of freed bytes.
-    pub(super) fn evict_chunks(
-        &self,
-        key: &ObjectKey,
-        part: EvictedPart,
-        turn: Turn<'_>,
-        writing: Option<MutexGuard<'_, ()>>,
-    ) -> Result<u64> {
-        let EvictedPart { file, object_id, absent, chunks, bytes, reservation, charge_bytes } =
-            part;
-        let catalog = &self.disk.catalog;
-        let noted = catalog.note_change(file).and_then(|()| {
-            catalog.update(key, None, |record| {
-                (record.absent, record.charge_bytes) = (absent.bits(), charge_bytes);
-            })
-        });
-        self.report_loss(*key, object_id);
-        drop(turn);
-        self.disk.memory.forget_chunks(file, chunks);
-        let freed = noted.and_then(|()| match writing {
-            Some(_) => self.disk.bodies.punch(file, &[bytes]),
-            None => Ok(false),
-        });
-        if matches!(freed, Ok(true)) {
-            let bytes = reservation.bytes();
-            self.metrics.parts_evicted.inc();
-            self.metrics.evicted_bytes.inc_by(bytes);
-            drop(reservation);
-            catalog.forget_change(file)?;
-            return Ok(bytes);
-        }
-        // The space is still in use. From now on, only whole objects are evicted, including this
-        // one.
-        self.cannot_cut.store(true, Ordering::Relaxed);
-        tracing::warn!(%key, %file, "cannot free a part of a file; evicting whole objects instead");
-        write(&self.table).grow(key, reservation);
-        freed.map(|_| 0)
-    }
-
     /// Frees the space of all missing chunks of an object again. Blocks.
     pub(super) fn punch_missing_chunks(&self, key: &ObjectKey, file: FileId) {
         let found = read(&self.table)
             .get(key)
             .filter(|entry| entry.file == file)
-            .map(|entry| (entry.absent.clone(), entry.length, entry.chunk_size));
+            .map(|entry| (entry.absent.cloned(), entry.length, entry.chunk_size));
         let Some((Some(absent), length, chunk_size)) = found else { return };
         let _turn = self.commit_turn();
         // If the file is being written, its writer frees the space.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use shoal_proto::{ObjectHead, ObjectId, ObjectKey};
 
-use super::error::{Fault, Result, StoreError};
+use super::error::{Fault, Result};
 use super::record::BodyLocation;
 use super::shared::StoreState;
 use super::{Store, StoredObject, read, write};
@@ -153,26 +153,5 @@ impl StoreState {
             write(&self.table).set_protected(key, is_protected);
         }
         written.map(|()| true)
-    }
-
-    /// Whether an object that is about to be stored replaces a protected one, and so inherits its
-    /// protection.
-    ///
-    /// # Errors
-    /// [`StoreError::NotStored`] if it is another version, or lacks chunks.
-    pub(super) fn inherits_protection(
-        &self,
-        key: ObjectKey,
-        object: ObjectId,
-        is_whole: bool,
-    ) -> Result<bool> {
-        match read(&self.table).get(&key).filter(|entry| entry.is_protected) {
-            None => Ok(false),
-            Some(entry) if entry.object_id == object && is_whole => Ok(true),
-            Some(_) => {
-                let reason = "a pinned object has the same key".to_owned();
-                Err(StoreError::NotStored { key, reason })
-            }
-        }
     }
 }

@@ -76,6 +76,9 @@ pub(super) struct ObjectRecord {
     pub(super) is_protected: bool,
     /// See [`super::Store::mark_prefetched`].
     pub(super) is_prefetched: bool,
+    /// Unix time in seconds from which the object can be neither served nor validated; 0 for never,
+    /// and in records of an earlier version.
+    pub(super) useless_at_s: u32,
 }
 
 impl ObjectRecord {
@@ -142,6 +145,8 @@ struct StoredRecord {
     /// because its body is short but not `inline`.
     #[prost(uint32, tag = "12")]
     slot: u32,
+    #[prost(uint32, tag = "13")]
+    useless_at_s: u32,
 }
 
 impl ObjectRecord {
@@ -158,6 +163,7 @@ impl ObjectRecord {
             chunk_size: self.chunk_size,
             is_protected: self.is_protected,
             is_prefetched: self.is_prefetched,
+            useless_at_s: self.useless_at_s,
             slot: self.slot.map_or(0, |slot| slot.blocks().start),
         };
         stored.encode_to_vec()
@@ -187,6 +193,7 @@ impl ObjectRecord {
             chunk_size: stored.chunk_size,
             is_protected: stored.is_protected,
             is_prefetched: stored.is_prefetched,
+            useless_at_s: stored.useless_at_s,
         })
     }
 }
@@ -209,6 +216,7 @@ mod tests {
             chunk_size: 1 << 20,
             is_protected: true,
             is_prefetched: true,
+            useless_at_s: 1_764_000_060,
         };
         assert_eq!(ObjectRecord::decode(&record.encode()), Some(record.clone()));
         let some = ObjectRecord { absent: vec![7; 8192], ..record.clone() };

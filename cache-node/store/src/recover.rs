@@ -12,16 +12,18 @@ use std::fs::{File, OpenOptions, TryLockError};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, RwLock, Weak};
+use std::sync::{Arc, Mutex, RwLock};
 
 use shoal_proto::ObjectKey;
 use tokio::sync::{Semaphore, broadcast, watch};
 
+use super::FileId;
 use super::absent::Absent;
 use super::bodies::{Bodies, make_directory};
 use super::body::{Disk, free_leftover};
 use super::budget::Budget;
 use super::catalog::{Catalog, RemovedRecord};
+use super::config::{StoreConfig, objects_max};
 use super::database::CatalogMemory;
 use super::error::{Fault, Result, StoreError};
 use super::full_start::Evictions;
@@ -32,8 +34,7 @@ use super::room::space;
 use super::scrub::Scrub;
 use super::shared::{LOSSES_MAX, PARTIALS_MAX, StoreState};
 use super::sizing::{BUDGET_BYTES_MIN, Sizing};
-use super::table::{ObjectTable, TableEntry};
-use super::{FileId, StoreConfig, objects_max};
+use super::table::ObjectTable;
 use crate::metrics::StoreMetrics;
 
 /// The store's folder in the configured directory.
@@ -43,6 +44,8 @@ const BODIES_DIR: &str = "bodies";
 const PACK_FILE: &str = "pack";
 const LOCK_FILE: &str = "LOCK";
 const LOCK_MODE: u32 = 0o600;
+/// The list of records shrinks whenever its size divided by this number has been restored.
+const SHRINK_PART: usize = 4;
 
 /// All objects in the catalog, and the numbers of bodies and records that were left over.
 type RecoveredRecords = (Vec<(ObjectKey, ObjectRecord)>, usize, usize);
@@ -61,10 +64,10 @@ pub(super) fn open(
         .map_err(|error| StoreError::directory(&bodies_dir, "create it", error))?;
     let bodies = Bodies::new(bodies_dir);
     // A budget that depends on the disk is known only after the catalog has been read.
-    let catalog_memory = match sizing.nodes_on_disk {
-        Some(_) => CatalogMemory::MAX,
-        None => CatalogMemory::for_budget(config.budget_bytes),
-    };
+    let budget_bytes_max = sizing.nodes_on_disk.map_or(config.budget_bytes, |nodes| {
+        space(&dir).map_or(0, |space| space.size_bytes / u64::from(nodes.max(1)))
+    });
+    let catalog_memory = CatalogMemory::new(budget_bytes_max, sizing.machine_memory_bytes);
     let (catalog, recovered) = open_catalog_on_any_disk(&dir, catalog_memory, &bodies)?;
     let (records, leftover_bodies, leftover_records) = recovered;
     let stored_bytes = records.iter().map(|(_, record)| record.charge_bytes).sum();
@@ -84,14 +87,14 @@ pub(super) fn open(
     let disk = Arc::new(Disk::new(catalog, bodies, pack, memory));
     let scrub = Scrub::new(&records);
     let objects_max = objects_max(&config);
-    let objects = restore(records, &disk, &budget, objects_max)?;
-    disk.pack.free_all_except(objects.iter().filter_map(|(_, entry)| entry.slot).collect());
+    let mut table = ObjectTable::new(&budget, stored_bytes, metrics.clone());
+    restore(records, &mut table, &disk, &budget, objects_max)?;
     tracing::info!(
-        dir = %dir.display(), objects = objects.len(), objects_max, bytes = budget.used(),
+        dir = %dir.display(), objects = table.len(), objects_max, bytes = budget.used(),
         budget_bytes = config.budget_bytes, leftover_bodies, leftover_records, "store opened"
     );
-    metrics.objects.set(i64::try_from(objects.len()).unwrap_or(i64::MAX));
-    let table = ObjectTable::new(config.budget_bytes, objects_max, metrics.clone(), objects);
+    metrics.objects.set(i64::try_from(table.len()).unwrap_or(i64::MAX));
+    metrics.objects_max.set(i64::try_from(objects_max).unwrap_or(i64::MAX));
     let shared = StoreState {
         dir,
         disk,
@@ -133,7 +136,7 @@ fn lock_directory(dir: &Path) -> Result<File> {
 }
 
 /// Opens the catalog, and evicts files while the disk is too full for that. If that does not help,
-/// the catalog is opened read-only, and [`super::health`] repairs it once there is room.
+/// the catalog is opened read-only, and [`super::write_recovery`] repairs it once there is room.
 fn open_catalog_on_any_disk(
     dir: &Path,
     memory: CatalogMemory,
@@ -245,7 +248,9 @@ fn free_leftovers(
         return Ok(0);
     }
     // Keep files that have a record even if they are noted as leftovers.
-    let kept: HashSet<FileId> = records.iter().map(|(_, record)| record.file).collect();
+    let noted: HashSet<FileId> = leftovers.iter().map(|body| body.file).collect();
+    let kept: HashSet<FileId> =
+        records.iter().map(|(_, record)| record.file).filter(|file| noted.contains(file)).collect();
     let mut unused = leftovers.iter().filter(|body| !kept.contains(&body.file));
     unused.try_for_each(|body| free_leftover(*body, catalog, bodies))?;
     for (_, record) in records.iter().filter(|(_, record)| changes.contains(&record.file)) {
@@ -274,19 +279,25 @@ fn find_overwritten(records: &[(ObjectKey, ObjectRecord)]) -> HashSet<FileId> {
     overwritten
 }
 
-/// Returns the protected objects, and then the newest objects that fit into the budget, newest
-/// first. Removes the others.
+/// Restores the protected objects, and then the newest objects that fit into the budget. Removes the
+/// others.
 fn restore(
     mut records: Vec<(ObjectKey, ObjectRecord)>,
+    table: &mut ObjectTable,
     disk: &Disk,
     budget: &Arc<Budget>,
     objects_max: usize,
-) -> Result<Vec<(ObjectKey, TableEntry)>> {
-    records.sort_by_key(|(_, record)| std::cmp::Reverse((record.is_protected, record.stored_ms)));
-    let mut objects = Vec::with_capacity(records.len().min(objects_max));
+) -> Result<()> {
+    records
+        .sort_unstable_by_key(|(_, record)| (record.is_protected, record.stored_ms, record.file));
     let overwritten = find_overwritten(&records);
-    for (key, record) in records {
-        let fits = objects.len() < objects_max;
+    let mut slots = Vec::new();
+    while let Some((key, record)) = records.pop() {
+        // The table reuses this memory, so that a start does not need both.
+        if records.len() < records.capacity() - records.capacity() / SHRINK_PART {
+            records.shrink_to_fit();
+        }
+        let fits = table.len() < objects_max;
         let reservation = if overwritten.contains(&record.file) {
             None
         } else if record.is_protected {
@@ -295,7 +306,8 @@ fn restore(
             fits.then(|| budget.reserve(record.charge_bytes)).flatten()
         };
         if let Some(reservation) = reservation {
-            objects.push((key, TableEntry::new(&record, reservation, Weak::new())));
+            table.restore(key, &record, reservation);
+            slots.extend(record.slot);
         } else if disk.catalog.health.reason().is_none() {
             let body = record.body();
             let deleted =
@@ -307,5 +319,6 @@ fn restore(
             }
         }
     }
-    Ok(objects)
+    disk.pack.free_all_except(slots);
+    Ok(())
 }

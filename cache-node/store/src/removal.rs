@@ -10,7 +10,7 @@ use shoal_proto::{ObjectHead, ObjectKey};
 use super::catalog::RemovedRecord;
 use super::error::Result;
 use super::shared::{StoreState, Turn};
-use super::table::TableEntry;
+use super::table::{TableEntry, TakenObject};
 use super::{FileId, Store, read, write};
 
 impl Store {
@@ -60,7 +60,7 @@ impl Store {
             let keys = select(keys)?;
             let taken = {
                 let mut table = write(&shared.table);
-                keys.into_iter().filter_map(|key| Some((key, table.take(&key)?))).collect()
+                keys.iter().filter_map(|key| table.take(key)).collect()
             };
             shared.remove_taken(taken, turn)
         };
@@ -71,16 +71,10 @@ impl Store {
 impl StoreState {
     /// Deletes the records of objects that were removed from the table. Their space is freed later:
     /// [`super::body::Disk::reclaim_waiting`] completes that, except for objects in use.
-    pub(super) fn delete_records(
-        &self,
-        entries: Vec<(ObjectKey, TableEntry)>,
-        _: &Turn<'_>,
-    ) -> Result<()> {
+    pub(super) fn delete_records(&self, entries: Vec<TakenObject>, _: &Turn<'_>) -> Result<()> {
         self.metrics.objects.set(read(&self.table).len() as i64);
-        let remove = |(key, entry): (ObjectKey, TableEntry)| {
-            self.report_loss(key, entry.object_id);
-            // No reader can start to use a body that is not in the table any more.
-            let (reader, reclaim) = entry.into_reclaim();
+        let remove = |TakenObject { key, object_id, reader, reclaim }| {
+            self.report_loss(key, object_id);
             let body = Some(reclaim.body);
             (RemovedRecord { key, body, unused: reader.is_none() }, (reader, reclaim))
         };
@@ -97,7 +91,7 @@ impl StoreState {
     }
 
     /// Removes objects that were taken from the table, and returns their number. Blocks.
-    fn remove_taken(&self, taken: Vec<(ObjectKey, TableEntry)>, turn: Turn<'_>) -> Result<u64> {
+    fn remove_taken(&self, taken: Vec<TakenObject>, turn: Turn<'_>) -> Result<u64> {
         if taken.is_empty() {
             return Ok(0);
         }
@@ -111,12 +105,12 @@ impl StoreState {
     pub(super) fn remove(
         &self,
         key: &ObjectKey,
-        which: impl FnOnce(&TableEntry) -> bool,
+        which: impl FnOnce(TableEntry<'_>) -> bool,
     ) -> Result<bool> {
         let turn = self.commit_turn();
         let mut table = write(&self.table);
         let chosen = table.get(key).is_some_and(which);
-        let taken = chosen.then(|| table.take(key)).flatten().map(|entry| (*key, entry));
+        let taken = chosen.then(|| table.take(key)).flatten();
         drop(table);
         self.remove_taken(taken.into_iter().collect(), turn).map(|count| count > 0)
     }
@@ -127,5 +121,13 @@ impl StoreState {
             tracing::warn!(%key, %error, "dropped a damaged object without freeing its space");
             true
         })
+    }
+
+    /// Whether an object is protected, and may have intact chunks besides a damaged one. Blocks.
+    pub(super) fn is_mendable(&self, key: &ObjectKey, file: FileId) -> bool {
+        let is_kept = read(&self.table)
+            .get(key)
+            .is_some_and(|entry| entry.file == file && entry.is_protected && entry.chunks > 1);
+        is_kept && !matches!(self.disk.bodies.length(file), Ok(None))
     }
 }

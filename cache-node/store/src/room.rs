@@ -4,39 +4,31 @@
 //! Invariants: nothing is evicted for an object that would not fit anyway. Only one eviction runs
 //! at a time, so that concurrent requests do not fail while another one frees space. Objects in use
 //! are not evicted, since that would free nothing.
+//!
+//! Objects are evicted in batches that make room for the next few too, so most fills wait for no
+//! eviction. A store has no *spare room* once 15/16 of its bytes or objects are used.
 
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
+
+use shoal_base::clock;
+use shoal_proto::ObjectKey;
 
 use super::Store;
 use super::budget::Reservation;
-use super::error::{Full, Result};
+use super::error::{Full, Result, StoreError};
 use super::record::BodyLocation;
-use super::shared::StoreState;
-use super::sizing::Space;
-use super::table::{Victim, Victims};
+use super::shared::{StoreState, Turn};
+use super::sizing::{Space, reserve_bytes};
+use super::table::{EvictedPart, RoomNeed, TakenObject, Victims};
 use super::{read, write};
 
-/// Free space that the catalog's log and compactions need, in bytes; less on small file systems.
-const DISK_RESERVE_BYTES: u64 = 256 * 1024 * 1024;
-/// On a small file system, the reserve is its size divided by this number instead.
-const DISK_RESERVE_PART: u64 = 6;
-/// Free space for flushing all write buffers while new log files are allocated, in bytes.
-const FLUSH_RESERVE_BYTES: u64 = 64 * 1024 * 1024;
-/// The flush reserve is at most the file system's size divided by this number.
-const FLUSH_RESERVE_PART: u64 = 3;
 /// A store has no spare room once less than its size divided by this number is free.
 const SPARE_MARGIN_PART: u64 = 16;
 /// Interval between checks of the free space. A kubelet checks every 10 s.
 const KEEP_FREE_INTERVAL: Duration = Duration::from_secs(2);
-
-/// The free space that a file system of this size must keep.
-pub(super) fn reserve_bytes(size_bytes: u64) -> u64 {
-    let flush_bytes = (size_bytes / FLUSH_RESERVE_PART).min(FLUSH_RESERVE_BYTES);
-    (size_bytes / DISK_RESERVE_PART).clamp(flush_bytes, DISK_RESERVE_BYTES)
-}
 
 /// The file system that contains the directory; `None` if unknown.
 pub(super) fn space(dir: &Path) -> Option<Space> {
@@ -67,7 +59,28 @@ pub(super) fn spawn_keep_free(shared: &Arc<StoreState>) {
     });
 }
 
+/// What a copy may displace.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Priority {
+    /// Nothing.
+    SpareRoom,
+    /// Objects that other nodes keep too.
+    EvictDuplicates,
+    /// The same as a fill.
+    EvictAnything,
+}
+
 impl Store {
+    /// Whether `bytes` more may be stored with this priority. Duplicates are evicted now, and other
+    /// objects when the bytes arrive.
+    pub async fn admit(&self, bytes: u64, priority: Priority) -> bool {
+        match priority {
+            Priority::SpareRoom => self.has_spare_room(bytes),
+            Priority::EvictDuplicates => self.displace_duplicates(bytes).await,
+            Priority::EvictAnything => true,
+        }
+    }
+
     /// Whether `bytes` more would leave the store well below the level at which it evicts.
     pub fn has_spare_room(&self, bytes: u64) -> bool {
         let limit = self.shared.capacity_bytes();
@@ -76,7 +89,7 @@ impl Store {
 
     /// Evicts duplicates, even those that are still read, until `bytes` more fit. Returns false,
     /// and evicts nothing, if that would also take last copies.
-    pub async fn displace_duplicates(&self, bytes: u64) -> bool {
+    async fn displace_duplicates(&self, bytes: u64) -> bool {
         let displace = move |shared: &StoreState| {
             shared.disk.reclaim_waiting();
             let wanted_bytes = shared.budget.used().saturating_add(bytes);
@@ -85,11 +98,10 @@ impl Store {
             let Some(taken) = write(&shared.table).take_any_duplicates(needed_bytes) else {
                 return Ok(false);
             };
-            let evicted: Vec<_> =
-                taken.into_iter().map(|(key, entry)| shared.evicted(key, entry, &turn)).collect();
+            let deleted = shared.delete_evicted(taken, &turn);
             drop(turn);
             shared.disk.try_reclaim_waiting()?;
-            Ok(evicted.iter().all(Result::is_ok))
+            Ok(deleted.is_ok())
         };
         self.has_spare_room(bytes) || self.shared.run_eviction(displace).await.unwrap_or(false)
     }
@@ -133,7 +145,8 @@ impl StoreState {
             };
             let mut freed_bytes = 0;
             while freed_bytes < wanted_bytes
-                && let Some(evicted_bytes) = shared.evict_next(Victims::Files, wanted_bytes)?
+                && let Some(evicted_bytes) =
+                    shared.evict_batch(Victims::Files, wanted_bytes, wanted_bytes - freed_bytes)?
             {
                 freed_bytes += evicted_bytes;
             }
@@ -219,7 +232,11 @@ impl StoreState {
             if let Some(reservation) = self.budget.reserve(bytes) {
                 return Ok(reservation);
             }
-            if !self.budget.could_fit(bytes) || self.evict_next(Victims::Any, bytes)?.is_none() {
+            let missing_bytes =
+                self.budget.used().saturating_add(bytes).saturating_sub(self.budget.limit());
+            if !self.budget.could_fit(bytes)
+                || self.evict_batch(Victims::Any, bytes, missing_bytes)?.is_none()
+            {
                 let budget_bytes = self.budget.limit();
                 let pinned_bytes = self.budget.pinned();
                 return Err(self.full(bytes, Full::InUse { budget_bytes, pinned_bytes }));
@@ -227,34 +244,128 @@ impl StoreState {
         }
     }
 
-    /// Evicts an object or a part of a large one. Returns the number of freed bytes; `None` if
-    /// nothing can be evicted.
-    fn evict_next(&self, victims: Victims, bytes: u64) -> Result<Option<u64>> {
+    /// Evicts objects, or a part of a large one, for `new_bytes` of which `missing_bytes` do not fit.
+    /// Returns the number of freed bytes; `None` if nothing can be evicted.
+    fn evict_batch(
+        &self,
+        victims: Victims,
+        new_bytes: u64,
+        missing_bytes: u64,
+    ) -> Result<Option<u64>> {
         let turn = self.commit_turn();
-        self.note_full(bytes);
+        self.note_full(new_bytes);
         let cut_from_bytes =
             if self.cannot_cut.load(Ordering::Relaxed) { u64::MAX } else { self.cut_from_bytes };
+        let now_ms = clock::unix_ms();
         let mut table = write(&self.table);
-        match table.take_part(victims, bytes, cut_from_bytes) {
-            None => Ok(None),
-            Some(Victim::Whole(key, entry)) => {
-                drop(table);
-                let (bytes, is_file) = (entry.bytes(), entry.body().place != BodyLocation::Inline);
-                let deleted = self.evicted(key, entry, &turn);
-                drop(turn);
-                let freed = self.disk.try_reclaim_waiting();
-                // A full disk refuses to delete records too. Files are removed nevertheless to free
-                // space; at the next start, a record without its file is dropped.
-                if is_file { freed } else { deleted.and(freed) }?;
-                Ok(Some(bytes))
+        let (taken, part) = table.take_victims(RoomNeed {
+            victims,
+            new_bytes,
+            missing_bytes,
+            cut_from_bytes,
+            now_ms,
+        });
+        let absent = part.as_ref().map(|part| Arc::clone(&part.absent));
+        // The object is not in use, so it has no writer; new users wait for this lock.
+        let writing = absent.as_ref().and_then(|absent| absent.try_writing());
+        drop(table);
+        if taken.is_empty() && part.is_none() {
+            return Ok(None);
+        }
+        let whole_bytes = sum_charges(&taken);
+        let has_rows = taken.iter().any(|it| it.reclaim.body.place == BodyLocation::Inline);
+        let deleted = self.delete_evicted(taken, &turn);
+        let part_bytes = part.map_or(Ok(0), move |part| self.evict_chunks(part, turn, writing));
+        self.disk.try_reclaim_waiting()?;
+        // A full disk refuses to delete records too. Files are removed nevertheless to free space; at
+        // the next start, a record without its file is dropped.
+        if has_rows {
+            deleted?;
+        }
+        Ok(Some(whole_bytes + part_bytes?))
+    }
+
+    /// Evicts objects if `key` would exceed their maximum number, which bounds RAM and catalog.
+    pub(super) fn evict_surplus(&self, key: &ObjectKey, turn: &Turn<'_>) -> Result<()> {
+        let table = read(&self.table);
+        if table.len() < self.objects_max || table.get(key).is_some() {
+            return Ok(());
+        }
+        drop(table);
+        self.note_full(0);
+        let (taken, _) = write(&self.table).take_victims(RoomNeed::for_object(clock::unix_ms()));
+        if taken.is_empty() {
+            return Err(self.full(0, Full::Objects { objects_max: self.objects_max }));
+        }
+        // If the catalog refuses to delete the records, recovery deletes them once writes succeed again.
+        drop(self.delete_evicted(taken, turn));
+        Ok(())
+    }
+
+    /// Counts evicted objects, and deletes their records.
+    fn delete_evicted(&self, taken: Vec<TakenObject>, turn: &Turn<'_>) -> Result<()> {
+        if taken.is_empty() {
+            return Ok(());
+        }
+        self.metrics.evictions.inc_by(taken.len() as u64);
+        self.metrics.evicted_bytes.inc_by(sum_charges(&taken));
+        self.delete_records(taken, turn)
+    }
+
+    /// Frees the space of evicted chunks and returns the number of freed bytes.
+    fn evict_chunks(
+        &self,
+        part: EvictedPart,
+        turn: Turn<'_>,
+        writing: Option<MutexGuard<'_, ()>>,
+    ) -> Result<u64> {
+        let EvictedPart { key, file, object_id, absent, chunks, bytes, reservation, charge_bytes } =
+            part;
+        let catalog = &self.disk.catalog;
+        let noted = catalog.note_change(file).and_then(|()| {
+            catalog.update(&key, None, |record| {
+                (record.absent, record.charge_bytes) = (absent.bits(), charge_bytes);
+            })
+        });
+        self.report_loss(key, object_id);
+        drop(turn);
+        self.disk.memory.forget_chunks(file, chunks);
+        let freed = noted.and_then(|()| match writing {
+            Some(_) => self.disk.bodies.punch(file, &[bytes]),
+            None => Ok(false),
+        });
+        if matches!(freed, Ok(true)) {
+            let bytes = reservation.bytes();
+            self.metrics.parts_evicted.inc();
+            self.metrics.evicted_bytes.inc_by(bytes);
+            drop(reservation);
+            catalog.forget_change(file)?;
+            return Ok(bytes);
+        }
+        // The space is still in use. From now on, only whole objects are evicted, including this
+        // one.
+        self.cannot_cut.store(true, Ordering::Relaxed);
+        tracing::warn!(%key, %file, "cannot free a part of a file; evicting whole objects instead");
+        write(&self.table).grow(&key, reservation);
+        freed.map(|_| 0)
+    }
+
+    /// Stops storing new objects if `error` means that the disk refuses all writes, rather than a
+    /// single object.
+    pub(super) fn note_refusal(&self, error: &StoreError) {
+        let refuses = match error {
+            StoreError::NoRoom { cause: Full::Disk, .. } => self.check_disk(0).is_err(),
+            StoreError::Catalog { .. } | StoreError::Body { .. } | StoreError::Directory { .. } => {
+                true
             }
-            Some(Victim::Part(key, part)) => {
-                let absent = Arc::clone(&part.absent);
-                // The object is not in use, so it has no writer; new users wait for this lock.
-                let writing = absent.try_writing();
-                drop(table);
-                self.evict_chunks(&key, part, turn, writing).map(Some)
-            }
+            _ => false,
+        };
+        if refuses {
+            self.disk.catalog.health.fail(error);
         }
     }
+}
+
+fn sum_charges(taken: &[TakenObject]) -> u64 {
+    taken.iter().map(|object| object.reclaim.reservation.bytes()).sum()
 }

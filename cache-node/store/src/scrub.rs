@@ -76,7 +76,7 @@ impl Scrub {
                 0
             }));
         }
-        let facts = |(key, entry): (&ObjectKey, &TableEntry)| (*key, entry.file, entry.length);
+        let facts = |(key, entry): (&ObjectKey, TableEntry<'_>)| (*key, entry.file, entry.length);
         let page: Vec<_> = {
             let table = read(&shared.table);
             table.after(self.after).take(STEP_OBJECTS).map(facts).collect()

@@ -5,7 +5,6 @@
 //! programs use. Stores on the same file system share the free space equally. Everything that
 //! earlier versions stored with their fixed defaults still fits, if the memory allows it.
 
-use super::room::reserve_bytes;
 use super::{OBJECT_BYTES, OBJECTS_MAX, StoreConfig};
 
 /// Smallest budget in bytes; enough for a few of the largest chunks.
@@ -16,10 +15,10 @@ const FORMER_BUDGET_BYTES: u64 = 10 * 1024 * 1024 * 1024;
 const FORMER_OBJECTS: usize = 1024 * 1024;
 /// The file system's size divided by this number is left free.
 const FREE_PART: u64 = 10;
-/// Expected mean size of objects, in bytes.
-const MEAN_OBJECT_BYTES: u64 = 32 * 1024;
+/// The smallest mean size of objects that fills the budget by default, in bytes.
+const MEAN_OBJECT_BYTES: u64 = 8 * 1024;
 /// The entries of objects may use at most the memory divided by this number.
-const MEMORY_PART: u64 = 4;
+const MEMORY_PART: u64 = 3;
 /// Memory that is set aside, in bytes. Object entries may use at most half of the rest, even if that
 /// allows fewer than [`FORMER_OBJECTS`].
 const RESERVED_MEMORY_BYTES: u64 = 192 * 1024 * 1024;
@@ -28,6 +27,20 @@ const FEWEST_OBJECTS: u64 = 16 * 1024;
 /// A store may keep the file system's size divided by this number, however much should stay free.
 /// Otherwise it would store nothing on a disk that other programs have filled.
 const KEPT_PART: u64 = 100;
+/// Free space that the catalog's log and compactions need, in bytes; less on small file systems.
+const DISK_RESERVE_BYTES: u64 = 256 * 1024 * 1024;
+/// On a small file system, the reserve is its size divided by this number instead.
+const DISK_RESERVE_PART: u64 = 6;
+/// Free space for flushing all write buffers while new log files are allocated, in bytes.
+const FLUSH_RESERVE_BYTES: u64 = 64 * 1024 * 1024;
+/// The flush reserve is at most the file system's size divided by this number.
+const FLUSH_RESERVE_PART: u64 = 3;
+
+/// The free space that a file system of this size must keep.
+pub(super) fn reserve_bytes(size_bytes: u64) -> u64 {
+    let flush_bytes = (size_bytes / FLUSH_RESERVE_PART).min(FLUSH_RESERVE_BYTES);
+    (size_bytes / DISK_RESERVE_PART).clamp(flush_bytes, DISK_RESERVE_BYTES)
+}
 
 /// Which limits depend on the machine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -35,9 +48,10 @@ pub struct Sizing {
     /// Compute the budget from the file system, which this many nodes share; `None` if it is
     /// configured.
     pub nodes_on_disk: Option<u32>,
-    /// Compute the number of objects from the budget, on a machine with this much memory; `None` if
-    /// it is configured.
-    pub objects_within_memory: Option<u64>,
+    /// Compute the number of objects from the budget and the memory.
+    pub derives_objects: bool,
+    /// The memory that the node's cache may use, in bytes.
+    pub machine_memory_bytes: u64,
     /// The store evicts while less than this percentage of the file system is free; 0 for never.
     pub keep_free_percent: u8,
 }
@@ -86,8 +100,8 @@ impl Sizing {
             config.budget_bytes = budget_bytes(stored_bytes, space, nodes);
             config.memory_bytes = config.memory_bytes.min(config.budget_bytes);
         }
-        if let Some(memory_bytes) = self.objects_within_memory {
-            config.objects_max = objects_max(config.budget_bytes, memory_bytes);
+        if self.derives_objects {
+            config.objects_max = objects_max(config.budget_bytes, self.machine_memory_bytes);
         }
         config
     }
@@ -166,15 +180,15 @@ mod tests {
         // Earlier versions always used a budget of 10 GiB and 1,048,576 objects.
         assert_eq!(budget_bytes(10 * GIB, disk(11, 0), 1), 10 * GIB);
         assert_eq!(budget_bytes(10 * GIB, disk(40, 0), 4), 10 * GIB);
-        assert_eq!(objects_max(10 * GIB, 2 * GIB), 1 << 20);
+        assert!(objects_max(10 * GIB, GIB / 2) >= 1 << 20);
     }
 
     #[test]
     fn object_limit_grows_with_the_budget_and_is_capped_by_memory() {
         let filled = |objects: usize| objects as u64 * 50 * 1024;
-        assert!(filled(objects_max(1024 * GIB, 64 * GIB)) >= 1024 * GIB);
+        assert!(filled(objects_max(2048 * GIB, 16 * GIB)) >= 2048 * GIB);
         assert_eq!(objects_max(1024 * GIB, GIB / 4), (32 << 20) / OBJECT_BYTES);
-        let few = objects_max(1024 * GIB, 8 * GIB);
-        assert!(few > 3 << 20 && few * OBJECT_BYTES <= 2 << 30, "{few}");
+        let few = objects_max(1024 * GIB, 6 * GIB);
+        assert!(few > 15 << 20 && few * OBJECT_BYTES <= 2 << 30, "{few}");
     }
 }

@@ -13,12 +13,13 @@ metrics! {
         budget_bytes: IntGauge = gauge("shoal_store_budget_bytes");
         /// Objects stored.
         objects: IntGauge = gauge("shoal_store_objects");
+        /// Most objects that the store holds.
+        objects_max: IntGauge = gauge("shoal_store_objects_max");
         /// Body bytes cached in memory.
         memory_bytes: IntGauge = gauge("shoal_store_memory_bytes");
         /// Objects added to the store.
         stored: IntCounter = counter("shoal_store_objects_stored_total");
-        /// New objects that were requested again and therefore kept longer. All others are evicted
-        /// after a tenth of the budget.
+        /// New objects that were requested again before their eviction.
         admitted: IntCounter = counter("shoal_store_admitted_total");
         /// Objects evicted.
         evictions: IntCounter = counter("shoal_store_evictions_total");

@@ -1,116 +1,119 @@
-//! PURE. Remembers evicted entries by fingerprint, bounded by their total size and number. A
-//! collision causes one wrong promotion and nothing else.
+//! PURE. Remembers the hashes and uses of evicted entries: up to 1.5 times as many as the cache holds,
+//! in 8 bytes per cached entry.
+//!
+//! Evictions fill one small hash table after another, and the oldest table is dropped as a whole. About
+//! one lookup in 20,000 finds another key's cell, which only gives one entry undeserved uses.
 
-use std::collections::{HashMap, VecDeque};
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::collections::VecDeque;
 
-use foldhash::fast::RandomState;
+const GENERATIONS_MAX: usize = 6;
+/// A generation takes the number of cached entries divided by this.
+const GENERATION_PART: usize = 4;
+const GENERATION_ENTRIES_MIN: usize = 2;
 
-/// Most fingerprints that are kept, including tombstones; needs about 40 MiB.
-const GHOST_ENTRIES_MAX: usize = 1024 * 1024;
+/// From its lowest bit, a cell has the uses, its place in the generation, and a nonzero fingerprint.
+const USES_BITS: u32 = 4;
+const PLACE_BITS: u32 = 8;
+const FINGERPRINT_SHIFT: u32 = USES_BITS + PLACE_BITS;
+const EMPTY: u32 = 0;
+const RECALLED: u32 = 1;
 
-#[derive(Clone, Copy, Debug)]
-struct GhostEntry {
-    fingerprint: u64,
-    bytes: u64,
+/// What is known about an evicted entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct GhostEntry {
+    pub(super) uses: u8,
+    /// About how many entries were evicted after it.
+    pub(super) later_evictions: usize,
 }
 
-/// A queue of fingerprints. An entry that returns leaves a tombstone, which is removed when it
-/// reaches the front.
+/// A hash table with linear probing, of which at least a quarter is empty.
 #[derive(Debug)]
-pub struct Ghost {
-    bytes_max: u64,
-    bytes: u64,
-    /// Number of evictions so far; the newest entry in the queue has this number.
-    turn: u64,
-    queue: VecDeque<GhostEntry>,
+struct GhostGeneration {
+    cells: Vec<u32>,
+    entries: usize,
     entries_max: usize,
-    /// Maps a fingerprint to the number of its last eviction; older queue entries are tombstones.
-    turns: HashMap<u64, u64, RandomState>,
 }
+
+impl GhostGeneration {
+    /// The cell of `hash`, or else the empty cell for it.
+    fn probe(&self, hash: u64) -> usize {
+        let cells = &self.cells[..];
+        let wanted = fingerprint(hash);
+        let mut at = (((hash >> 32) * cells.len() as u64) >> 32) as usize;
+        while cells[at] != EMPTY && cells[at] >> FINGERPRINT_SHIFT != wanted {
+            at = if at + 1 == cells.len() { 0 } else { at + 1 };
+        }
+        at
+    }
+}
+
+fn fingerprint(hash: u64) -> u32 {
+    (hash as u32 >> FINGERPRINT_SHIFT).max(1)
+}
+
+/// The generations, newest first.
+#[derive(Debug, Default)]
+pub(super) struct Ghost(VecDeque<GhostGeneration>);
 
 impl Ghost {
-    /// Remembers entries of this total size, at most `entries_max` and [`GHOST_ENTRIES_MAX`].
-    pub fn new(bytes_max: u64, entries_max: usize) -> Self {
-        let entries_max = entries_max.min(GHOST_ENTRIES_MAX);
-        let (queue, turns) = (VecDeque::new(), HashMap::default());
-        Self { bytes_max, bytes: 0, turn: 0, queue, entries_max, turns }
+    /// Remembers an eviction from a cache of `cached` entries.
+    pub(super) fn remember(&mut self, hash: u64, uses: u8, cached: usize) {
+        let entries_max = (cached / GENERATION_PART).max(GENERATION_ENTRIES_MIN);
+        if self.0.front().is_none_or(|it| it.entries >= it.entries_max.min(entries_max)) {
+            self.0.truncate(GENERATIONS_MAX - 1);
+            let cells = vec![EMPTY; entries_max + entries_max.div_ceil(3)];
+            self.0.push_front(GhostGeneration { cells, entries: 0, entries_max });
+        }
+        let newest = &mut self.0[0];
+        let place = ((newest.entries << PLACE_BITS) / newest.entries_max) as u32;
+        let at = newest.probe(hash);
+        newest.cells[at] =
+            (fingerprint(hash) << FINGERPRINT_SHIFT) | (place << USES_BITS) | u32::from(uses);
+        newest.entries += 1;
     }
 
-    /// Remembers that `key` with this size was evicted.
-    pub fn remember<K: Hash>(&mut self, key: &K, bytes: u64) {
-        let fingerprint = fingerprint(key);
-        self.turn += 1;
-        self.turns.insert(fingerprint, self.turn);
-        self.queue.push_back(GhostEntry { fingerprint, bytes });
-        self.bytes = self.bytes.saturating_add(bytes);
-        while self.bytes > self.bytes_max || self.queue.len() > self.entries_max {
-            let turn = self.oldest_turn();
-            let Some(oldest) = self.queue.pop_front() else { break };
-            self.bytes = self.bytes.saturating_sub(oldest.bytes);
-            if self.turns.get(&oldest.fingerprint) == Some(&turn) {
-                self.turns.remove(&oldest.fingerprint);
+    pub(super) fn contains(&self, hash: u64) -> bool {
+        self.0.iter().any(|generation| generation.cells[generation.probe(hash)] != EMPTY)
+    }
+
+    /// Returns an evicted entry, and forgets it.
+    pub(super) fn recall(&mut self, hash: u64) -> Option<GhostEntry> {
+        let mut evictions = 0;
+        for generation in &mut self.0 {
+            evictions += generation.entries;
+            let at = generation.probe(hash);
+            if generation.cells[at] != EMPTY {
+                let cell = std::mem::replace(&mut generation.cells[at], RECALLED);
+                let place = (cell >> USES_BITS) as usize % (1 << PLACE_BITS);
+                let earlier = (place * generation.entries_max).div_ceil(1 << PLACE_BITS);
+                let uses = (cell % (1 << USES_BITS)) as u8;
+                return Some(GhostEntry { uses, later_evictions: evictions - earlier - 1 });
             }
         }
+        None
     }
-
-    /// Whether `key` was evicted recently.
-    pub fn contains<K: Hash>(&self, key: &K) -> bool {
-        self.turns.contains_key(&fingerprint(key))
-    }
-
-    /// Returns the size of `key` if it was evicted recently, and forgets it.
-    pub fn recall<K: Hash>(&mut self, key: &K) -> Option<u64> {
-        let turn = self.turns.remove(&fingerprint(key))?;
-        let at = usize::try_from(turn.checked_sub(self.oldest_turn())?).ok()?;
-        self.queue.get(at).map(|left| left.bytes)
-    }
-
-    fn oldest_turn(&self) -> u64 {
-        self.turn + 1 - self.queue.len() as u64
-    }
-}
-
-fn fingerprint<K: Hash>(key: &K) -> u64 {
-    // A fixed seed makes decisions reproducible. Object keys are already hashes under the cluster's
-    // secret.
-    let mut hasher = DefaultHasher::new();
-    key.hash(&mut hasher);
-    hasher.finish()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn oldest_entry_is_forgotten_beyond_the_byte_limit() {
-        let mut ghost = Ghost::new(10, usize::MAX);
-        ghost.remember(&1, 6);
-        ghost.remember(&2, 6);
-        assert_eq!(ghost.recall(&1), None);
-        assert_eq!(ghost.recall(&2), Some(6));
-        assert_eq!(ghost.recall(&2), None, "recalled once");
+    fn hash(number: u64) -> u64 {
+        number.wrapping_mul(0x9e37_79b9_7f4a_7c15)
     }
 
     #[test]
-    fn tombstone_does_not_remove_a_later_eviction() {
-        let mut ghost = Ghost::new(10, usize::MAX);
-        ghost.remember(&1, 4);
-        assert_eq!(ghost.recall(&1), Some(4));
-        ghost.remember(&1, 4);
-        ghost.remember(&2, 4);
-        assert_eq!(ghost.recall(&1), Some(4), "its second eviction is still remembered");
-    }
-
-    #[test]
-    fn number_of_zero_size_entries_is_bounded() {
-        let mut ghost = Ghost::new(10, usize::MAX);
-        for key in 0..=GHOST_ENTRIES_MAX {
-            ghost.remember(&key, 0);
+    fn newest_evictions_are_recalled_once_with_their_uses_and_order() {
+        let mut ghost = Ghost::default();
+        (0..1000).for_each(|number| ghost.remember(hash(number), (number % 16) as u8, 100));
+        assert!((0..850).all(|number| !ghost.contains(hash(number))));
+        for number in 850..1000 {
+            let later_evictions = 999 - number as usize;
+            let expected = GhostEntry { uses: (number % 16) as u8, later_evictions };
+            assert_eq!(ghost.recall(hash(number)), Some(expected));
+            assert_eq!(ghost.recall(hash(number)), None);
         }
-        assert_eq!(ghost.queue.len(), GHOST_ENTRIES_MAX);
-        assert_eq!(ghost.turns.len(), GHOST_ENTRIES_MAX);
-        assert_eq!(ghost.recall(&0usize), None);
+        ghost.remember(hash(999), 0, 100);
+        assert!(ghost.contains(hash(999)), "a second eviction is remembered too");
     }
 }

@@ -1,27 +1,32 @@
-//! Selects the entries to evict: size-aware S3-FIFO (Yang et al., "FIFO queues are all you need for
-//! cache eviction", SOSP 2023). All sizes and bounds are in bytes.
+//! PURE. Selects the entries to evict, and adapts between recency and frequency. Both the disk
+//! (objects) and the memory cache (chunks) use this module. The caller deletes the selected entries.
 //!
-//! Pure: no I/O, clock, randomness or locks. The caller deletes the selected entries. Both the disk
-//! (objects) and the memory cache (chunks) use this module.
+//! Time is the number of bytes inserted. An entry has one word, with the time of its last use and the
+//! number of its uses. Of a random sample, the entry with the highest value of this term is evicted:
 //!
-//! | queue | contents | entries leave |
-//! |---|---|---|
-//! | small | new entries, a tenth of the bytes | to main if used again, otherwise evicted and remembered in ghost |
-//! | main | entries that were used again or returned soon | evicted if not used since their last turn |
-//! | ghost | fingerprints of entries evicted from small | when they return, or after evictions of 1.5 times the capacity |
+//! ```text
+//! age * size^(1/8) / (1 + uses)^weight
+//! ```
 //!
-//! The caller can keep a separate [`Ghost`] to learn
-//! what a larger cache would still hold. A scan of entries that are used once passes through small
-//! and does not displace main, except through [`S3Fifo::victim_for_bulky`].
+//! At weight 0 this is nearly LRU, which suits news and changing popularity. At weight 3, uses decide,
+//! which suits steady popularity and crawlers. Evicted keys that return soon move the weight: up if
+//! they had more uses than the average victim, and down if they had fewer. It thus settles where
+//! neither kind of victim is missed more.
 //!
-//! Invariants: [`S3Fifo::bytes`] is the sum of all entries. A victim is removed from the queues.
-//! The search for a victim ends after a bounded number of steps and never returns an entry in use.
+//! Decided: samples instead of queues. An entry needs no links, a hit no exclusive lock, and a new
+//! weight applies to all entries at once. The capacity is not needed, so it may be a size, a number of
+//! entries or a full disk. `shoal-loadtest policy` compares the result with LRU and with fixed weights.
+//!
+//! Invariants: the same events give the same victims. A search ends after a bounded number of steps,
+//! and never returns an entry in use.
 
 mod ghost;
-mod s3fifo;
+mod policy;
+mod ranking;
 
-pub use ghost::Ghost;
-pub use s3fifo::S3Fifo;
+pub use policy::Policy;
+pub use ranking::WEIGHT_MAX;
+pub(crate) use ranking::{Ranking, UseStamp};
 
 #[cfg(test)]
 mod tests;

@@ -1,277 +1,233 @@
-//! The stored objects in RAM: what is needed to find, list, count and evict an object, at most
-//! [`super::OBJECT_BYTES`] each. Manifests are in the memory cache instead.
+//! The stored objects in RAM: what is needed to find, list, count and evict an object, in
+//! [`crate::OBJECT_BYTES`] each. Manifests are in the memory cache instead. What only few objects need,
+//! such as their readers and missing chunks, is kept beside the rows.
 //!
 //! Invariants: the table has exactly the keys of the catalog, except during a change, which only
-//! the holder of [`super::shared::Turn`] sees. The eviction queues contain exactly the unprotected
-//! keys with their charges. This module does not access the disk, and its callers hold its lock for
-//! lookups only.
+//! the holder of [`crate::shared::Turn`] sees. Its reservation is the sum of its rows' charges. This
+//! module does not access the disk, and its callers hold its lock for lookups only.
 
+mod entry;
+mod readers;
+mod rows;
 mod victims;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::ops::{Bound, Range};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, Weak};
+use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::sync::Arc;
 
-use shoal_proto::manifest::chunk_length;
+use foldhash::fast::RandomState;
 use shoal_proto::{ObjectId, ObjectKey};
 
-use super::absent::Absent;
-use super::body::{Body, Disk, Reclaim};
-use super::budget::{Budget, Reservation};
-use super::eviction::{Ghost, S3Fifo};
-use super::record::{BodyLocation, BodyRow, ObjectRecord, Slot};
-use super::{FileId, charge, lock};
+use crate::FileId;
+use crate::absent::Absent;
+use crate::body::{Body, Reclaim};
+use crate::budget::{Budget, Reservation};
+use crate::eviction::{Ranking, UseStamp};
 use crate::metrics::StoreMetrics;
-pub(super) use victims::{EvictedPart, Victim, Victims};
+use crate::record::ObjectRecord;
+pub(super) use entry::{ObjectLookup, TableEntry, TakenObject};
+use entry::{PackedRow, RowFlag};
+use readers::OpenBodies;
+use rows::{KeyedRows, key_prefix, lowest_key};
+pub(super) use victims::{EvictedPart, RoomNeed, Victims};
 
 /// A duplicate is cold once the store has written `budget / COLD_AFTER_PART` bytes since its last use.
 pub(super) const COLD_AFTER_PART: u64 = 32;
+/// An object with this many uses is *popular*.
+const POPULAR_USES: u8 = 2;
+/// Uses are not on disk. With one, the objects of an earlier process outlast a crawler.
+const RESTORED_USES: u8 = 1;
 
-/// One stored object.
-#[derive(Debug)]
-pub(super) struct TableEntry {
-    pub(super) object_id: ObjectId,
-    pub(super) file: FileId,
-    pub(super) slot: Option<Slot>,
-    pub(super) length: u64,
-    pub(super) chunks: u32,
-    /// 0 if unknown.
-    pub(super) chunk_size: u32,
-    /// The missing chunks; `None` if no chunk was ever missing.
-    pub(super) absent: Option<Arc<Absent>>,
-    /// See [`super::protection`].
-    pub(super) is_protected: bool,
-    /// Its readers need it on this disk, even if it is small.
-    needs_disk: AtomicBool,
-    /// Incremented with every new manifest of the same object.
-    generation: u32,
-    reservation: Reservation,
-    /// The body, if it is in use.
-    reader: Mutex<Weak<Body>>,
-    /// [`ObjectTable::written_bytes`] at its last use.
-    used_at_bytes: AtomicU64,
-}
-
-impl TableEntry {
-    pub(super) fn new(record: &ObjectRecord, reservation: Reservation, reader: Weak<Body>) -> Self {
-        Self {
-            object_id: record.object_id,
-            file: record.file,
-            slot: record.slot,
-            length: record.length,
-            chunks: record.chunks,
-            chunk_size: record.chunk_size,
-            absent: Absent::read(record.chunks, &record.absent).map(Arc::new),
-            is_protected: record.is_protected,
-            needs_disk: AtomicBool::new(false),
-            generation: 0,
-            reservation,
-            reader: Mutex::new(reader),
-            // `ObjectTable::new` lowers this to the end of the wait for a first use.
-            used_at_bytes: AtomicU64::new(if record.is_prefetched { u64::MAX } else { 0 }),
-        }
-    }
-
-    /// The catalog's name for the body.
-    pub(super) fn body(&self) -> BodyRow {
-        BodyRow::new(self.file, self.length, self.slot)
-    }
-
-    /// The charged bytes of the budget.
-    pub(super) fn bytes(&self) -> u64 {
-        self.reservation.bytes()
-    }
-
-    /// Returns the object for a reader, which then uses it; does not count a use.
-    pub(super) fn open(&self, disk: &Arc<Disk>, budget: &Arc<Budget>) -> ObjectLookup {
-        let mut reader = lock(&self.reader);
-        let body = reader.upgrade().unwrap_or_else(|| {
-            let body = Body::new(self.file, disk, budget, self.bytes());
-            body.set_slot(self.slot);
-            *reader = Arc::downgrade(&body);
-            body
-        });
-        let Self { object_id, generation, .. } = *self;
-        let (charge_bytes, absent) = (self.bytes(), self.absent.clone());
-        ObjectLookup { body, object_id, generation, charge_bytes, absent }
-    }
-
-    /// Whether the entry is unchanged since `found` was returned, including its manifest.
-    pub(super) fn matches(&self, found: &ObjectLookup) -> bool {
-        self.file == found.body.id() && self.generation == found.generation
-    }
-
-    /// Whether the chunk is present.
-    pub(super) fn has(&self, chunk: u32) -> bool {
-        self.absent.as_ref().is_none_or(|absent| !absent.has(chunk))
-    }
-
-    /// One bit per present chunk; `None` if all are present.
-    pub(super) fn held(&self) -> Option<Vec<u8>> {
-        self.absent.as_ref().filter(|absent| absent.count() > 0).map(|absent| absent.held())
-    }
-
-    /// Ranges of present chunks.
-    pub(super) fn runs(&self) -> Vec<Range<u32>> {
-        let all = 0..self.chunks;
-        self.absent.as_ref().map_or_else(|| vec![all], |absent| absent.runs(false))
-    }
-
-    /// The charge of the present chunks; `None` if no chunk was ever missing.
-    pub(super) fn pieces_bytes(&self) -> Option<u64> {
-        let piece = |chunk| charge::for_piece(chunk_length(self.length, self.chunk_size, chunk));
-        let pieces = (0..self.chunks).filter(|chunk| self.has(*chunk)).map(piece);
-        self.absent.is_some().then(|| pieces.sum())
-    }
-
-    fn is_inline(&self) -> bool {
-        self.body().place == BodyLocation::Inline
-    }
-
-    fn is_held(&self) -> bool {
-        lock(&self.reader).strong_count() > 0
-    }
-
-    fn on_use(&self, written_bytes: u64) {
-        // Written only if it changes, since readers on all cores share the cache line.
-        if self.used_at_bytes.load(Ordering::Relaxed) < written_bytes {
-            self.used_at_bytes.store(written_bytes, Ordering::Relaxed);
-        }
-    }
-
-    /// Returns the body if it is in use, and the release of its space.
-    pub(super) fn into_reclaim(self) -> (Option<Arc<Body>>, Reclaim) {
-        let (body, reader) = (self.body(), lock(&self.reader).upgrade());
-        let Self { chunks, reservation, .. } = self;
-        (reader, Reclaim { body, chunks, reservation, is_deleted: false })
-    }
-}
-
-/// The facts about an entry that a reader needs.
-#[derive(Clone, Debug)]
-pub(super) struct ObjectLookup {
-    pub(super) body: Arc<Body>,
-    pub(super) object_id: ObjectId,
-    pub(super) generation: u32,
-    pub(super) charge_bytes: u64,
-    pub(super) absent: Option<Arc<Absent>>,
-}
-
-/// The first eight bytes of a key, used in the eviction queues to save memory. Keys are hashes, so
-/// collisions are practically impossible; if two keys collided, the later one would be evicted
-/// later than it should.
-type KeyPrefix = u64;
-
-pub(super) fn key_prefix(key: &ObjectKey) -> KeyPrefix {
-    let mut first = [0; size_of::<KeyPrefix>()];
-    first.copy_from_slice(&key.as_bytes()[..size_of::<KeyPrefix>()]);
-    KeyPrefix::from_be_bytes(first)
-}
-
-/// Entries sorted by key.
-type TableEntries = BTreeMap<ObjectKey, TableEntry>;
+/// Gets the key and the charge of each object that is used or new.
+pub type UseObserver = Box<dyn Fn(&ObjectKey, u64) + Send + Sync>;
 
 /// All entries.
-#[derive(Debug)]
 pub(super) struct ObjectTable {
-    entries: TableEntries,
-    eviction: S3Fifo<KeyPrefix>,
-    /// The evicted objects that a store with 50 percent more budget would still contain.
-    departed: Ghost,
-    /// The objects that a node of higher rank holds too, least recently used first.
-    duplicates: VecDeque<(ObjectKey, ObjectId)>,
-    /// The charges of all objects that were inserted, plus `cold_after_bytes`: the clock for duplicates.
-    written_bytes: u64,
-    cold_after_bytes: u64,
-    /// The keys that are in no eviction queue, and the sum of their charges.
+    rows: KeyedRows<PackedRow>,
+    reservation: Reservation,
+    ranking: Ranking,
+    readers: OpenBodies,
+    absent: HashMap<FileId, Arc<Absent>, RandomState>,
+    /// Key prefixes of the objects that a node of higher rank holds too, least recently used first.
+    duplicates: VecDeque<u64>,
+    /// Until which [`ObjectTable::written_bytes`] a use is expected, by key prefix.
+    expected: HashMap<u64, u64, RandomState>,
+    budget_bytes: u64,
+    /// The keys that are never evicted, and the sum of their charges.
     protected: BTreeSet<ObjectKey>,
     protected_bytes: u64,
+    pub(super) observer: Option<UseObserver>,
     metrics: StoreMetrics,
 }
 
+impl std::fmt::Debug for ObjectTable {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ObjectTable").field("objects", &self.len()).finish_non_exhaustive()
+    }
+}
+
 impl ObjectTable {
-    /// Creates the table with objects of an earlier process, newest first.
-    pub(super) fn new(
-        budget_bytes: u64,
-        objects_max: usize,
-        metrics: StoreMetrics,
-        objects: Vec<(ObjectKey, TableEntry)>,
-    ) -> Self {
-        let mut eviction = S3Fifo::new(budget_bytes);
-        eviction.reserve(objects.len());
-        let (mut protected, mut protected_bytes) = (BTreeSet::new(), 0);
-        let mut newer_bytes: u64 = objects.iter().map(|(_, entry)| entry.bytes()).sum();
-        for (key, entry) in objects.iter().rev() {
-            newer_bytes -= entry.bytes();
-            let wait_bytes = budget_bytes.saturating_sub(newer_bytes);
-            entry.used_at_bytes.fetch_min(wait_bytes, Ordering::Relaxed);
-            if entry.is_protected {
-                protected.insert(*key);
-                protected_bytes += entry.bytes();
-            } else {
-                eviction.on_restore(key_prefix(key), entry.bytes());
-            }
-        }
-        let departed = Ghost::new(budget_bytes / 2, objects_max / 2);
+    /// Creates an empty table, to which up to `restored_bytes` will be restored.
+    pub(super) fn new(budget: &Arc<Budget>, restored_bytes: u64, metrics: StoreMetrics) -> Self {
+        let mut ranking = Ranking::new(None);
+        ranking.advance(restored_bytes);
         Self {
-            entries: objects.into_iter().collect(),
-            eviction,
-            departed,
+            rows: KeyedRows::new(),
+            reservation: budget.empty_reservation(),
+            ranking,
+            readers: OpenBodies::default(),
+            absent: HashMap::default(),
             duplicates: VecDeque::new(),
-            written_bytes: budget_bytes / COLD_AFTER_PART,
-            cold_after_bytes: budget_bytes / COLD_AFTER_PART,
-            protected,
-            protected_bytes,
+            expected: HashMap::default(),
+            budget_bytes: budget.limit(),
+            protected: BTreeSet::new(),
+            protected_bytes: 0,
+            observer: None,
             metrics,
         }
     }
 
-    pub(super) fn len(&self) -> usize {
-        self.entries.len()
+    /// Adds an object of an earlier process, which is older than those restored so far.
+    pub(super) fn restore(&mut self, key: ObjectKey, record: &ObjectRecord, charge: Reservation) {
+        let stored_at_bytes = self.written_bytes().saturating_sub(self.evictable_bytes());
+        if record.is_prefetched {
+            self.expected
+                .insert(key_prefix(&key), stored_at_bytes.saturating_add(self.budget_bytes));
+        }
+        let row = PackedRow::new(record, UseStamp::new(stored_at_bytes, RESTORED_USES));
+        self.add_row(key, row, record, charge);
     }
 
-    pub(super) fn get(&self, key: &ObjectKey) -> Option<&TableEntry> {
-        self.entries.get(key)
+    pub(super) fn len(&self) -> usize {
+        self.rows.len()
+    }
+
+    pub(super) fn get(&self, key: &ObjectKey) -> Option<TableEntry<'_>> {
+        self.find_row(key).map(|row| self.unpack(row))
+    }
+
+    /// Counts `count` uses of an object, if `serve` returns something for it.
+    pub(super) fn use_entry<T>(
+        &self,
+        key: &ObjectKey,
+        count: u8,
+        serve: impl FnOnce(Option<TableEntry<'_>>) -> Option<T>,
+    ) -> Option<T> {
+        let Some(row) = self.find_row(key) else { return serve(None) };
+        let served = serve(Some(self.unpack(row)))?;
+        if count > 0 {
+            if row.stamp.uses() == 0 {
+                self.metrics.admitted.inc();
+            }
+            row.stamp.add_uses(count, self.written_bytes());
+            (0..count).for_each(|_| self.report_use(key, row.bytes()));
+        }
+        Some(served)
     }
 
     /// Counts a use of an object.
-    pub(super) fn on_use(&self, key: &ObjectKey) -> Option<&TableEntry> {
-        let entry = self.entries.get(key)?;
-        self.eviction.on_use(&key_prefix(key));
-        entry.on_use(self.written_bytes);
-        Some(entry)
+    pub(super) fn on_use(&self, key: &ObjectKey) {
+        self.use_entry(key, 1, |_| Some(()));
     }
 
-    /// Counts a lookup of a missing object that a store with 50 percent more budget would still
-    /// have, once per eviction.
-    pub(super) fn on_miss(&mut self, key: &ObjectKey) {
-        if let Some(bytes) = self.departed.recall(key) {
+    /// Inserts an object, with its `body` if that is in use. Returns the object that it replaces, whose
+    /// uses it inherits.
+    pub(super) fn insert(
+        &mut self,
+        key: ObjectKey,
+        record: &ObjectRecord,
+        charge: Reservation,
+        body: Option<&Arc<Body>>,
+    ) -> Option<TakenObject> {
+        self.ranking.advance(record.charge_bytes);
+        let old = self.rows.remove(&key);
+        let stamp = match &old {
+            Some(old) => UseStamp::new(self.written_bytes(), old.stamp.uses()),
+            None => self.stamp_new_key(&key, record.charge_bytes),
+        };
+        let row = PackedRow::new(record, stamp);
+        if let Some(same) = old.as_ref().filter(|old| old.object_id == record.object_id) {
+            row.set_flag(RowFlag::Duplicate, same.has_flag(RowFlag::Duplicate));
+        }
+        let replaced = old.map(|old| self.release_row(key, &old));
+        if let Some(body) = body {
+            self.readers.open(record.file, || Arc::clone(body));
+        }
+        self.add_row(key, row, record, charge);
+        replaced
+    }
+
+    /// Also counts the key if a store with 50 percent more room would still have had it.
+    fn stamp_new_key(&mut self, key: &ObjectKey, bytes: u64) -> UseStamp {
+        let entries = self.count_evictable();
+        let (stamp, later_evictions) = self.ranking.on_insert(key_prefix(key), entries);
+        if later_evictions.is_some_and(|evictions| evictions <= self.len() / 2) {
             self.metrics.ghost_hits.inc();
             self.metrics.ghost_hit_bytes.inc_by(bytes);
         }
+        self.report_use(key, bytes);
+        stamp
     }
 
-    /// Inserts an object and returns the one that it replaces.
-    pub(super) fn insert(&mut self, key: ObjectKey, entry: TableEntry) -> Option<TableEntry> {
-        self.written_bytes += entry.bytes();
-        entry.on_use(self.written_bytes.max(self.find_last_use(&key).unwrap_or(0)));
-        self.departed.recall(&key);
-        if entry.is_protected {
-            let replaced = self.take(&key);
-            self.protected.insert(key);
-            self.protected_bytes += entry.bytes();
-            self.entries.insert(key, entry);
-            return replaced;
+    fn report_use(&self, key: &ObjectKey, bytes: u64) {
+        if let Some(observe) = &self.observer {
+            observe(key, bytes);
         }
-        self.eviction.on_insert(key_prefix(&key), entry.bytes());
-        self.entries.insert(key, entry)
     }
 
-    /// Takes an object out of the eviction queues, or returns it to them.
+    fn add_row(
+        &mut self,
+        key: ObjectKey,
+        row: PackedRow,
+        record: &ObjectRecord,
+        charge: Reservation,
+    ) {
+        if let Some(absent) = Absent::read(record.chunks, &record.absent) {
+            self.absent.insert(record.file, Arc::new(absent));
+            row.set_flag(RowFlag::Sparse, true);
+        }
+        if record.is_protected {
+            self.protected.insert(key);
+            self.protected_bytes += row.bytes();
+        }
+        self.reservation.merge(charge);
+        self.rows.push(key, row);
+    }
+
+    /// Removes an object.
+    pub(super) fn take(&mut self, key: &ObjectKey) -> Option<TakenObject> {
+        let row = self.rows.remove(key)?;
+        self.expected.remove(&key_prefix(key));
+        Some(self.release_row(*key, &row))
+    }
+
+    /// Removes what is kept beside a row that was removed.
+    fn release_row(&mut self, key: ObjectKey, row: &PackedRow) -> TakenObject {
+        if row.has_flag(RowFlag::Protected) {
+            self.protected.remove(&key);
+            self.protected_bytes -= row.bytes();
+        }
+        self.absent.remove(&row.file);
+        let reservation = self.reservation.split(row.bytes());
+        let entry = self.unpack(row);
+        let reclaim =
+            Reclaim { body: entry.body(), chunks: entry.chunks, reservation, is_deleted: false };
+        TakenObject {
+            key,
+            object_id: row.object_id,
+            reader: self.readers.remove(row.file),
+            reclaim,
+        }
+    }
+
+    /// Excludes an object from eviction, or includes it again.
     pub(super) fn set_protected(&mut self, key: &ObjectKey, is_protected: bool) {
-        if let Some(entry) = self.take(key) {
-            self.insert(*key, TableEntry { is_protected, ..entry });
+        let Some(row) = self.find_row(key) else { return };
+        row.set_flag(RowFlag::Protected, is_protected);
+        let bytes = row.bytes();
+        if is_protected && self.protected.insert(*key) {
+            self.protected_bytes += bytes;
+        } else if !is_protected && self.protected.remove(key) {
+            self.protected_bytes -= bytes;
         }
     }
 
@@ -285,88 +241,86 @@ impl ObjectTable {
     }
 
     /// Records that the object has a new manifest.
-    pub(super) fn renew(&mut self, key: &ObjectKey, growth: Reservation) {
-        if let Some(entry) = self.entries.get_mut(key) {
-            entry.generation = entry.generation.wrapping_add(1);
+    pub(super) fn renew(&mut self, key: &ObjectKey, useless_at_s: u32, growth: Reservation) {
+        if let Some(at) = self.rows.find(key) {
+            let row = &mut self.rows[at];
+            row.generation = row.generation.wrapping_add(1);
+            row.useless_at_s = useless_at_s;
         }
         self.grow(key, growth);
     }
 
     /// Records that the object has another chunk.
     pub(super) fn grow(&mut self, key: &ObjectKey, growth: Reservation) {
-        if let Some(entry) = self.entries.get_mut(key) {
-            let growth_bytes = growth.bytes();
-            entry.reservation.merge(growth);
-            self.written_bytes += growth_bytes;
-            if entry.is_protected {
-                self.protected_bytes += growth_bytes
-            } else {
-                self.eviction.on_insert(key_prefix(key), entry.bytes())
-            }
+        let Some(at) = self.rows.find(key) else { return };
+        self.ranking.advance(growth.bytes());
+        let row = &mut self.rows[at];
+        row.set_bytes(row.bytes() + growth.bytes());
+        row.stamp.add_uses(0, self.ranking.now_bytes());
+        if row.has_flag(RowFlag::Protected) {
+            self.protected_bytes += growth.bytes();
+        }
+        self.reservation.merge(growth);
+    }
+
+    /// The charges of all objects that were inserted: the clock of the eviction policy.
+    pub(super) fn written_bytes(&self) -> u64 {
+        self.ranking.now_bytes()
+    }
+
+    pub(super) fn mark_popular(&self, key: &ObjectKey) {
+        if let Some(row) = self.find_row(key) {
+            row.stamp.add_uses(POPULAR_USES, self.written_bytes());
         }
     }
 
-    pub(super) fn written_bytes(&self) -> u64 {
-        self.written_bytes
-    }
-
-    /// The value of [`ObjectTable::written_bytes`] at an object's last use.
-    pub(super) fn find_last_use(&self, key: &ObjectKey) -> Option<u64> {
-        Some(self.get(key)?.used_at_bytes.load(Ordering::Relaxed))
-    }
-
-    /// Keeps an object warm until the store has written another `bytes`.
-    pub(super) fn expect_use(&self, key: &ObjectKey, bytes: u64) {
-        if let Some(entry) = self.get(key) {
-            self.eviction.mark_popular(&key_prefix(key));
-            entry.on_use(self.written_bytes.saturating_add(bytes));
+    /// Makes an object popular, and keeps it warm until the store has written its budget again.
+    pub(super) fn expect_use(&mut self, key: &ObjectKey) {
+        if self.rows.find(key).is_some() {
+            self.mark_popular(key);
+            let until_bytes = self.written_bytes().saturating_add(self.budget_bytes);
+            self.expected.insert(key_prefix(key), until_bytes);
         }
     }
 
     pub(super) fn mark_needs_disk(&self, key: &ObjectKey) {
-        if let Some(entry) = self.get(key) {
-            entry.needs_disk.store(true, Ordering::Relaxed);
+        if let Some(row) = self.find_row(key) {
+            row.set_flag(RowFlag::NeedsDisk, true);
         }
     }
 
     pub(super) fn is_popular(&self, key: &ObjectKey) -> bool {
-        self.eviction.is_popular(&key_prefix(key))
+        self.count_uses(key) >= POPULAR_USES
     }
 
-    #[cfg(test)]
     pub(super) fn count_uses(&self, key: &ObjectKey) -> u8 {
-        self.eviction.count_uses(&key_prefix(key))
-    }
-
-    pub(super) fn set_duplicates(&mut self, duplicates: Vec<(ObjectKey, ObjectId)>) {
-        self.duplicates = duplicates.into();
-    }
-
-    /// Adds a new duplicate. It leaves the small queue, where it would cause last copies to be evicted
-    /// sooner.
-    pub(super) fn add_duplicate(&mut self, key: ObjectKey, object: ObjectId) {
-        if let Some(bytes) = self.get(&key).filter(|it| !it.is_protected).map(TableEntry::bytes) {
-            self.eviction.on_remove(&key_prefix(&key));
-            self.eviction.on_restore(key_prefix(&key), bytes);
-            self.duplicates.push_back((key, object));
-        }
-    }
-
-    /// Removes an object.
-    pub(super) fn take(&mut self, key: &ObjectKey) -> Option<TableEntry> {
-        self.eviction.on_remove(&key_prefix(key));
-        let entry = self.entries.remove(key)?;
-        if self.protected.remove(key) {
-            self.protected_bytes -= entry.bytes();
-        }
-        Some(entry)
+        self.find_row(key).map_or(0, |row| row.stamp.uses())
     }
 
     /// The objects after `key`, sorted.
     pub(super) fn after(
         &self,
         key: Option<ObjectKey>,
-    ) -> impl Iterator<Item = (&ObjectKey, &TableEntry)> {
-        self.entries.range((key.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded))
+    ) -> impl Iterator<Item = (&ObjectKey, TableEntry<'_>)> {
+        let positions = self.rows.list_from(key.unwrap_or(lowest_key(0)));
+        let entries = positions.map(|at| (self.rows.key(at), self.unpack(&self.rows[at])));
+        entries.skip_while(move |(first, _)| Some(**first) == key)
+    }
+
+    fn count_evictable(&self) -> usize {
+        self.len() - self.protected.len()
+    }
+
+    fn evictable_bytes(&self) -> u64 {
+        self.reservation.bytes() - self.protected_bytes
+    }
+
+    fn find_row(&self, key: &ObjectKey) -> Option<&PackedRow> {
+        self.rows.find(key).map(|at| &self.rows[at])
+    }
+
+    fn unpack(&self, row: &PackedRow) -> TableEntry<'_> {
+        let absent = if row.has_flag(RowFlag::Sparse) { self.absent.get(&row.file) } else { None };
+        row.unpack(absent, &self.readers)
     }
 }

@@ -104,10 +104,12 @@ async fn objects_without_bytes_are_bounded_in_number() {
     let store = open_as(config).await.unwrap();
     for number in 0..OBJECTS_MIN as u64 + 10 {
         put(&store, number, 0).await;
+        store.add_uses(&key(number % 50), 1);
         assert!(store.usage().objects <= OBJECTS_MIN);
     }
-    assert_eq!(store.usage().objects, OBJECTS_MIN);
-    assert_eq!(store.shared.metrics.evictions.get(), 10);
+    assert_eq!(store.shared.metrics.evictions.get(), 16, "one batch");
+    assert_eq!(store.usage().objects, OBJECTS_MIN + 10 - 16);
+    assert!((0..50).all(|number| store.locate(&key(number)).is_some()), "the oldest were read");
 }
 
 #[tokio::test]

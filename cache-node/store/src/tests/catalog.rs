@@ -5,7 +5,7 @@ use super::*;
 #[test]
 fn a_newer_format_is_refused() {
     let dir = tempfile::tempdir().unwrap();
-    let open = || Catalog::open(dir.path(), CatalogMemory::MAX);
+    let open = || Catalog::open(dir.path(), CatalogMemory::new(u64::MAX, 0));
     let catalog = open().unwrap();
     catalog.write(|_, batch| batch.put(FORMAT_KEY, "7")).unwrap();
     drop(catalog);

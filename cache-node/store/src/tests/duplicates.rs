@@ -71,9 +71,9 @@ async fn a_last_copy_displaces_warm_duplicates_but_only_if_they_suffice() {
     mark(&store, &[1, 3, 3, 5, 7]);
     store.expect_use(&key(1));
     let _reader = store.get(&key(5)).await.unwrap();
-    assert!(!store.displace_duplicates(3 * cost(SMALL) as u64).await);
+    assert!(!store.admit(3 * cost(SMALL) as u64, Priority::EvictDuplicates).await);
     assert_eq!(store.usage().objects as u64, ROOM);
-    assert!(store.displace_duplicates(2 * cost(SMALL) as u64).await);
+    assert!(store.admit(2 * cost(SMALL) as u64, Priority::EvictDuplicates).await);
     for number in 100..102 {
         put(&store, number, SMALL).await;
     }
@@ -113,22 +113,21 @@ async fn miss_that_a_larger_store_would_avoid_is_counted_once() {
         put(&store, number, SMALL).await;
     }
     let (gone, _) = losses.try_recv().unwrap();
-    assert_eq!(metrics.ghost_hits.get(), 0, "there was no lookup yet");
-    assert!(store.locate(&gone).is_none());
-    assert_eq!(metrics.ghost_hits.get(), 0, "locate does not count as a lookup");
-    assert!(store.get(&gone).await.is_none());
-    assert!(store.get(&gone).await.is_none());
-    assert!(store.get(&key(9_999)).await.is_none());
+    assert_eq!((gone, metrics.ghost_hits.get()), (key(0), 0));
+    for number in [0, 0, 9_999] {
+        put(&store, number, SMALL).await;
+    }
     assert_eq!(metrics.ghost_hits.get(), 1);
     assert_eq!(metrics.ghost_hit_bytes.get(), cost(SMALL) as u64);
 
     // Removals do not count as evictions, and old victims would have left a larger store as well.
     let (gone, _) = losses.try_recv().unwrap();
     store.remove(&key(12)).await.unwrap();
-    assert!(store.get(&key(12)).await.is_none());
+    put(&store, 12, SMALL).await;
     for number in 0..ROOM {
         put(&store, 100 + number, SMALL).await;
     }
-    assert!(store.get(&gone).await.is_none());
+    assert_eq!(gone, key(1));
+    put(&store, 1, SMALL).await;
     assert_eq!(metrics.ghost_hits.get(), 1);
 }

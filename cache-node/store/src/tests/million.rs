@@ -5,14 +5,13 @@
 //! ```
 
 use std::process::{Command, Stdio};
-use std::sync::Weak;
 
 use super::*;
 use crate::budget::Budget;
 use crate::catalog::Catalog;
 use crate::clock;
 use crate::record::ObjectRecord;
-use crate::table::{ObjectTable, TableEntry, Victims};
+use crate::table::{ObjectTable, RoomNeed};
 
 const CHILD: &str = "SHOAL_TEST_TABLE_CHILD";
 const ENTRIES: u64 = 200_000;
@@ -38,6 +37,7 @@ fn record(number: u64, length: u64) -> ObjectRecord {
         chunk_size,
         is_protected: false,
         is_prefetched: false,
+        useless_at_s: 0,
     }
 }
 
@@ -48,7 +48,7 @@ fn spread_key(number: u64) -> ObjectKey {
 
 fn resident_bytes() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap();
+    let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
     let kilobytes: u64 = line.trim().trim_end_matches(" kB").parse().unwrap();
     kilobytes * 1024
 }
@@ -59,18 +59,20 @@ fn child_that_fills_a_table() {
     if std::env::var(CHILD).is_err() {
         return;
     }
+    // Huge pages would round the measurement up.
+    rustix::thread::disable_transparent_huge_pages(true).unwrap();
     let gauge = prometheus::IntGauge::new("bytes", "bytes").unwrap();
     let budget = Budget::new(u64::MAX / 4, gauge);
-    let before = resident_bytes();
     let metrics = StoreMetrics::new(&Metrics::new().unwrap()).unwrap();
-    let mut table = ObjectTable::new(ENTRIES * 1000, ENTRIES as usize, metrics, Vec::new());
+    let mut table = ObjectTable::new(&budget, 0, metrics);
+    let before = resident_bytes();
     for number in 0..3 * ENTRIES {
         if table.len() as u64 >= ENTRIES {
-            table.take_victim(Victims::Any, 0).unwrap();
+            assert!(!table.take_victims(RoomNeed::for_object(0)).0.is_empty());
         }
         let record = record(number, 400);
         let reservation = budget.reserve(record.charge_bytes).unwrap();
-        table.insert(spread_key(number), TableEntry::new(&record, reservation, Weak::new()));
+        table.insert(spread_key(number), &record, reservation, None);
     }
     let taken = resident_bytes() - before;
     println!("{} bytes per object", taken / ENTRIES);
@@ -91,7 +93,7 @@ fn an_object_takes_no_more_memory_than_is_stated() {
 fn fill(dir: &Path) {
     let catalog_dir = dir.join("store/catalog");
     std::fs::create_dir_all(&catalog_dir).unwrap();
-    let catalog = Catalog::open(&catalog_dir, database::CatalogMemory::MAX).unwrap();
+    let catalog = Catalog::open(&catalog_dir, database::CatalogMemory::new(u64::MAX, 0)).unwrap();
     for number in 0..OBJECTS {
         let is_file = number % FILE_EVERY == 0;
         let length = if is_file { 70 * KIB } else { SMALL };

@@ -6,6 +6,7 @@ mod cached_reads;
 mod damage;
 mod disk_full;
 mod duplicates;
+mod eviction_order;
 mod faults;
 mod finish_queue;
 mod kill;
@@ -25,13 +26,15 @@ mod space;
 
 pub(super) use faults::{DiskFaults, FileOperation};
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use shoal_proto::manifest::chunk_count;
-use shoal_proto::{ChunkHash, Freshness, Header, Labels, ObjectHead, ObjectKey, Refresh};
+use shoal_proto::{
+    ChunkHash, Freshness, Header, Labels, Manifest, ObjectHead, ObjectId, ObjectKey, Refresh,
+};
 
 use super::*;
 use crate::metrics::Metrics;

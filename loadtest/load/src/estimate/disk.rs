@@ -6,14 +6,14 @@
 
 use std::collections::VecDeque;
 
-use shoal_node::store::eviction::S3Fifo;
+use shoal_node::store::eviction::Policy;
 
 /// What a store charges for typical headers and its own records, in bytes.
 const ENTRY_BYTES: u64 = 640;
 /// Bodies longer than two blocks take whole blocks.
 const BLOCK_BYTES: u64 = 4096;
 /// Most uses that one run reports to the policy, which counts only a few.
-const USES_MAX: u32 = 8;
+const USES_MAX: u32 = 15;
 /// A node searches for duplicates when it has written its budget divided by this number, or after
 /// [`SEARCH_PAUSE_MS`]. Both follow `cache-node/src/copies/duplicates.rs`.
 const SEARCH_BUDGET_DIVISOR: u64 = 32;
@@ -41,7 +41,7 @@ pub(super) enum CopyReason {
 
 /// A store that starts empty.
 pub(super) struct ModelDisk {
-    policy: S3Fifo<ModelEntry>,
+    policy: Policy<ModelEntry>,
     capacity_bytes: u64,
     entry_bytes_max: u64,
     /// Duplicates with their charges, oldest first. The policy may have evicted some.
@@ -57,7 +57,7 @@ impl ModelDisk {
     pub(super) fn create_all(count: u64, total_bytes: u64, node_bytes: u64) -> Vec<Self> {
         let capacity_bytes = total_bytes / count;
         let create = |_| Self {
-            policy: S3Fifo::new(capacity_bytes),
+            policy: Policy::default(),
             capacity_bytes,
             entry_bytes_max: capacity_bytes.min(node_bytes),
             known_duplicates: VecDeque::new(),
@@ -108,12 +108,7 @@ impl ModelDisk {
         match reason {
             CopyReason::Owned => {}
             CopyReason::Filled => self.unknown_duplicates.push_back((entry, bytes)),
-            CopyReason::Pulled => {
-                // A node moves such a copy to the main queue.
-                self.policy.on_remove(&entry);
-                self.policy.on_restore(entry, bytes);
-                self.known_duplicates.push_back((entry, bytes));
-            }
+            CopyReason::Pulled => self.known_duplicates.push_back((entry, bytes)),
         }
     }
 
