@@ -37,14 +37,6 @@ pub(super) enum OriginCost {
     Validation(usize, TrafficVolume),
 }
 
-/// The nearest place that had a part.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum PartPlace {
-    Reader,
-    Owner,
-    Origin,
-}
-
 #[derive(Clone, Copy, Debug, Default)]
 struct ModelObject {
     expires_ms: [u64; LIFETIMES_MAX],
@@ -154,8 +146,7 @@ impl ClusterModel {
         }
     }
 
-    /// Reads a stored object. The request for a missing part extends to the next part that the reading
-    /// node has, since it does not check whether its peers have the later parts.
+    /// Reads a stored object. Consecutive parts that no node has share one request to the origin.
     fn read_parts(&mut self, run: &RequestRun) -> TrafficVolume {
         let ModelObject { part_bytes, is_in_parts, .. } = self.objects[run.terms.key as usize];
         let mut fill = TrafficVolume::default();
@@ -167,8 +158,7 @@ impl ClusterModel {
             let bytes = extent.end - extent.start;
             // A node looks the first part up for the response's head, and again for its body.
             let lookups = if index == 0 { 2 } else { 1 };
-            let place = self.read_part(run, part, bytes, lookups);
-            let is_miss = place == PartPlace::Origin || (follows_miss && place == PartPlace::Owner);
+            let is_miss = self.read_part(run, part, bytes, lookups);
             if is_miss {
                 fill += TrafficVolume::new(u64::from(!follows_miss), bytes);
             }
@@ -178,22 +168,23 @@ impl ClusterModel {
     }
 
     /// Gives the reading node a part. Each of the `lookups` is a use if that node has it already.
-    fn read_part(&mut self, run: &RequestRun, part: u32, bytes: u64, lookups: u32) -> PartPlace {
+    /// Returns whether the part came from the origin.
+    fn read_part(&mut self, run: &RequestRun, part: u32, bytes: u64, lookups: u32) -> bool {
         let owned = self.find_owned(run, part);
         let local = ModelEntry { node: find_reader(run, self.nodes), ..owned };
-        let place = if self.contains(local) {
+        let is_miss = if self.contains(local) {
             self.count_uses(local, lookups);
-            PartPlace::Reader
+            false
         } else if self.contains(owned) {
             self.count_uses(owned, 1);
             self.store(run, local, bytes, CopyReason::Pulled);
-            PartPlace::Owner
+            false
         } else {
             if local != owned {
                 self.store(run, local, bytes, CopyReason::Filled);
             }
             self.store(run, owned, bytes, CopyReason::Owned);
-            PartPlace::Origin
+            true
         };
         // The other requests of a merged run come through all nodes.
         self.count_uses(owned, run.count - 1);
@@ -201,7 +192,7 @@ impl ClusterModel {
             self.open_parts.remove(0);
         }
         self.open_parts.push(local);
-        place
+        is_miss
     }
 
     /// The copy that a full cluster keeps for a result of [`split_among_nodes`].
