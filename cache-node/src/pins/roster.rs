@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use shoal_proto::NodeId;
 use shoal_tier::pins::copies::{KeeperCandidate, describe_candidates};
-use shoal_tier::pins::knows_pins;
 
 use crate::membership::ClusterView;
 
@@ -31,7 +30,7 @@ impl KeeperRoster {
         self.down_since.retain(|id, _| view.member(*id).is_some_and(|member| !member.up));
         let mut nodes = Vec::new();
         for node in view.members.iter() {
-            if !node.caches() || node.draining || !knows_pins(&node.version) {
+            if !node.caches() || node.draining {
                 continue;
             }
             let down_since =
@@ -50,13 +49,12 @@ mod tests {
     use crate::membership::Member;
 
     #[test]
-    fn old_draining_and_lost_nodes_are_no_candidates() {
+    fn draining_and_lost_nodes_are_no_candidates() {
         let node = |id| Member::node(NodeId(id), format!("node-{id}"));
         let members = [
             node(1),
             Member { up: false, zone: "b".into(), ..node(2) },
             Member { draining: true, ..node(3) },
-            Member { version: "0.1.0".into(), ..node(4) },
         ];
         let view = ClusterView { members: members.into(), ..Default::default() };
         let mut roster = KeeperRoster::new(Duration::from_secs(10));

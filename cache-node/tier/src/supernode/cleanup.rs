@@ -35,7 +35,7 @@ const EXPIRED_MAX: usize = 256;
 pub(super) async fn run(node: Arc<SuperNode>) {
     let mut clearing = IndexCleanup::default();
     loop {
-        tokio::time::sleep(ms(node.timing.sweep_every_ms())).await;
+        crate::tasks::next_tick(ms(node.timing.sweep_every_ms())).await;
         update_metrics(&node);
         if let Err(error) = node.prepare_pin_targets().await {
             tracing::debug!(%error, "the labels of pinned objects were not read");
@@ -156,7 +156,7 @@ impl IndexCleanup {
             return false;
         }
         self.pace = SweepPace::new(index.heads_estimate(), index.count_unchecked_fences());
-        if has_earlier_release(&index.super_nodes(), &node.info.version) {
+        if has_earlier_release(&index.super_nodes(), node.info.build_version()) {
             self.pace.limit_to_earlier_releases();
         }
         true

@@ -227,7 +227,7 @@ impl SuperNode {
             if !self.index.url_filter(|filter| filter.needs_scan())
                 || self.read(scan).await.is_err()
             {
-                tokio::time::sleep(ms(self.timing.sweep_every_ms())).await;
+                tasks::next_tick(ms(self.timing.sweep_every_ms())).await;
             }
         }
     }

@@ -24,7 +24,7 @@ const DOWNS_MAX: usize = 256;
 pub(super) async fn run(node: Arc<SuperNode>) {
     let mut silent = SilentSuperNodes::default();
     loop {
-        tokio::time::sleep(ms(node.timing.sweep_every_ms())).await;
+        crate::tasks::next_tick(ms(node.timing.sweep_every_ms())).await;
         node.metrics.heads.set(gauge(node.index.heads_estimate()));
         node.metrics.void_slots.set(gauge(node.index.void_slots().len()));
         let downs = find_lost(&*node, &mut silent).into_iter().take(DOWNS_MAX);

@@ -83,7 +83,7 @@ pub(super) fn spawn_compaction(
     tasks.spawn_until_stopped("raft-compact", async move {
         let (mut last_snapshot, mut last_snapshot_at) = (None, clock::monotonic());
         loop {
-            tokio::time::sleep(Duration::from_millis(CHECK_INTERVAL_MS)).await;
+            crate::tasks::next_tick(Duration::from_millis(CHECK_INTERVAL_MS)).await;
             let metrics = source.borrow_watched().clone();
             let (snapshot, purged) = (metrics.snapshot, metrics.purged);
             let position = |id: Option<super::wire::LogId>| id.map(|id| id.index);

@@ -53,7 +53,7 @@ impl Raft {
     pub(super) async fn report_disk(self: Arc<Self>) {
         let mut was_hung = false;
         loop {
-            tokio::time::sleep(ms(CHECK_INTERVAL_MS)).await;
+            tasks::next_tick(ms(CHECK_INTERVAL_MS)).await;
             let DiskHealth { sync_ms, is_hung } = self.disk_health();
             self.metrics.disk_delay_seconds.set(ms(sync_ms).as_secs_f64());
             if is_hung && !was_hung {

@@ -86,7 +86,14 @@ impl Raft {
         let mut history = ProbeHistory::default();
         let mut lost_leader_vote = None;
         while self.expect_running().is_ok() {
-            tokio::time::sleep(ms(CHECK_INTERVAL_MS)).await;
+            // A leader that was just heard cannot become a suspect any sooner.
+            let is_leader = self.is_leader();
+            let silence_ms = self
+                .pacemaker
+                .pace
+                .with(|pace, now_ms| if is_leader { 0 } else { pace.silence_ms(now_ms) });
+            let pause_ms = (SILENCE_MS + 1).saturating_sub(silence_ms).max(CHECK_INTERVAL_MS);
+            tokio::time::sleep(ms(pause_ms)).await;
             let Some(suspect) = self.suspect() else {
                 history = ProbeHistory::default();
                 continue;

@@ -318,7 +318,7 @@ impl Raft {
     pub(super) async fn maintain_membership(self: Arc<Self>) {
         let mut joint_since = None;
         loop {
-            tokio::time::sleep(ms(MAINTENANCE_INTERVAL_MS)).await;
+            crate::tasks::next_tick(ms(MAINTENANCE_INTERVAL_MS)).await;
             if !self.is_leader() {
                 joint_since = None;
                 continue;
