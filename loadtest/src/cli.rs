@@ -6,7 +6,8 @@ use clap::{Args, CommandFactory, Parser, Subcommand};
 use shoal_bench::transfer::TransferEndArgs;
 use shoal_bench::{
     cluster::ClusterScenario, http::HttpScenario, index::IndexScenario, policy::PolicyScenario,
-    runner::BenchArgs, store::StoreScenario, swarm::SwarmScenario, transfer::TransferScenario,
+    runner::BenchArgs, sizing::SizingScenario, store::StoreScenario, swarm::SwarmScenario,
+    transfer::TransferScenario,
 };
 use shoal_load::scenario::estimate::EstimateArgs;
 use shoal_load::scenario::load::CatalogArgs;
@@ -25,7 +26,8 @@ const EXIT_CODES: &str =
 const EXAMPLES: &str = include_str!("help/examples.txt");
 
 /// The commands that measure Shoal's internals, which `--help` lists apart.
-const BENCHMARKS: [&str; 7] = ["index", "cluster", "policy", "store", "swarm", "transfer", "http"];
+const BENCHMARKS: [&str; 8] =
+    ["index", "cluster", "policy", "sizing", "store", "swarm", "transfer", "http"];
 
 /// The command line, with its examples.
 pub fn command() -> clap::Command {
@@ -89,6 +91,8 @@ pub enum LoadtestCommand {
     Cluster(Box<BenchArgs<ClusterScenario>>),
     /// Replay a trace through the nodes' eviction policy, and count the misses.
     Policy(BenchArgs<PolicyScenario>),
+    /// Measure what many objects cost a node and the index: memory, start, purges, drain.
+    Sizing(BenchArgs<SizingScenario>),
     /// Measure a node's store: space, removal after a purge, and reading a large file.
     Store(BenchArgs<StoreScenario>),
     /// Measure how fast one object reaches many nodes, over connections of a given rate.

@@ -33,6 +33,7 @@ pub async fn execute(command: LoadtestCommand) -> ExitCode {
         LoadtestCommand::Index(args) => runner::run(*args).await,
         LoadtestCommand::Cluster(args) => runner::run(*args).await,
         LoadtestCommand::Policy(args) => runner::run(args).await,
+        LoadtestCommand::Sizing(args) => runner::run(args).await,
         LoadtestCommand::Store(args) => runner::run(args).await,
         LoadtestCommand::Swarm(args) => runner::run(*args).await,
         LoadtestCommand::Transfer(args) => runner::run(args).await,

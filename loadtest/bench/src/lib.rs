@@ -6,7 +6,7 @@
 //!
 //! | layer | modules |
 //! |---|---|
-//! | one benchmark each | `cluster`, `http`, `index`, `policy`, `store`, `swarm`, `transfer` |
+//! | one benchmark each | `cluster`, `http`, `index`, `policy`, `sizing`, `store`, `swarm`, `transfer` |
 //! | from flags to a report | `runner`, `target` |
 //! | what is measured | `tier`, `etcd` |
 //! | base | `connection`, `disk`, `ports` |
@@ -19,6 +19,7 @@ pub mod index;
 pub mod policy;
 mod ports;
 pub mod runner;
+pub mod sizing;
 pub mod store;
 pub mod swarm;
 pub mod target;

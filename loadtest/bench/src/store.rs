@@ -204,8 +204,8 @@ fn key(site: &str, number: u64) -> ObjectKey {
     ObjectKey::new(*blake3::hash(text.as_bytes()).as_bytes())
 }
 
-/// Stores an object of incompressible bytes.
-async fn put(store: &Store, site: &str, number: u64, length: u64) -> Result<Arc<StoredObject>> {
+/// The headers of a file from nginx.
+pub(crate) fn build_headers(number: u64, length: u64) -> Vec<Header> {
     let etag = format!("\"{number:x}-{length:x}\"");
     let headers = [
         ("date", "Thu, 24 Dec 2026 14:03:00 GMT"),
@@ -221,13 +221,18 @@ async fn put(store: &Store, site: &str, number: u64, length: u64) -> Result<Arc<
         name: name.into(),
         value: Bytes::copy_from_slice(value.as_bytes()),
     };
+    headers.map(header).into()
+}
+
+/// Stores an object of incompressible bytes.
+async fn put(store: &Store, site: &str, number: u64, length: u64) -> Result<Arc<StoredObject>> {
     let chunk_size = chunk_size_for(Some(length));
     let partial = store
         .begin(ObjectHead {
             key: key(site, number),
             site: site.into(),
             status: 200,
-            headers: headers.map(header).into(),
+            headers: build_headers(number, length),
             length: Some(length),
             chunk_size,
             freshness: Freshness { lifetime_ms: 3_600_000, ..Freshness::default() },

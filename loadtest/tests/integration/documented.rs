@@ -9,7 +9,8 @@ use schemars::{
 use serde_json::{Value, json};
 use shoal_bench::{
     cluster::ClusterScenario, http::HttpScenario, index::IndexScenario, policy::PolicyScenario,
-    runner::ReportOf, store::StoreScenario, swarm::SwarmScenario, transfer::TransferScenario,
+    runner::ReportOf, sizing::SizingScenario, store::StoreScenario, swarm::SwarmScenario,
+    transfer::TransferScenario,
 };
 use shoal_load::{estimate::EstimateReport, report::RunReport};
 
@@ -60,6 +61,7 @@ fn schema() -> Value {
         ("shoal-loadtest http", schema_for::<ReportOf<HttpScenario>>(&mut generator)),
         ("shoal-loadtest index", schema_for::<ReportOf<IndexScenario>>(&mut generator)),
         ("shoal-loadtest policy", schema_for::<ReportOf<PolicyScenario>>(&mut generator)),
+        ("shoal-loadtest sizing", schema_for::<ReportOf<SizingScenario>>(&mut generator)),
         ("shoal-loadtest store", schema_for::<ReportOf<StoreScenario>>(&mut generator)),
         ("shoal-loadtest swarm", schema_for::<ReportOf<SwarmScenario>>(&mut generator)),
         ("shoal-loadtest transfer", schema_for::<ReportOf<TransferScenario>>(&mut generator)),
