@@ -202,6 +202,11 @@ const FAULTS: &[(&str, &str, &str)] = &[
     ),
     (
         "insecure = true",
+        "insecure = true\nupload_limit = \"5KiB\"",
+        "shoal.toml:12: cluster.upload_limit is \"5KiB\"; expected off, or a size per second of at least 1MiB",
+    ),
+    (
+        "insecure = true",
         "insecure = true\nrepair_after = \"900ms\"",
         "shoal.toml:12: cluster.repair_after is \"900ms\"; expected 0s, or a duration of 1s to 24h",
     ),

@@ -1,7 +1,7 @@
 //! *Bulky* objects take so much of a full store that a second copy would evict many last copies. They
 //! stay on the node that filled them, and other nodes read them from there.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use shoal_proto::ObjectKey;
 use shoal_proto::limits::SMALL_OBJECT_BYTES_MAX;
@@ -21,6 +21,8 @@ const DECLINES_PER_FILL: u32 = 8;
 #[derive(Debug, Default)]
 pub(super) struct BulkyHistory {
     reads: HashMap<ObjectKey, u8>,
+    /// The objects that are stored at their next read.
+    kept: HashSet<ObjectKey>,
     /// The value of [`Store::written_bytes`] at which the read counts are reset.
     reads_expire_at_bytes: u64,
     declines_left: u32,
@@ -44,6 +46,9 @@ impl Store {
         }
         let written_bytes = self.written_bytes();
         let mut history = lock(&self.shared.bulky);
+        if history.kept.remove(&key) {
+            return false;
+        }
         if history.reads.len() >= COUNTED_KEYS_MAX {
             history.reads.clear();
         }
@@ -54,6 +59,15 @@ impl Store {
         let reads = history.reads.entry(key).or_default();
         *reads = reads.saturating_add(1);
         *reads <= UNSTORED_READS_MAX
+    }
+
+    /// Makes the next read of another node's object store it, even if it is bulky.
+    pub fn keep_next_read(&self, key: ObjectKey) {
+        let mut history = lock(&self.shared.bulky);
+        if history.kept.len() >= COUNTED_KEYS_MAX {
+            history.kept.clear();
+        }
+        history.kept.insert(key);
     }
 
     /// Whether this node has read the key's object while it was bulky.

@@ -6,7 +6,6 @@
 //! [`Absent::writing`] of the file, the commit lock, the table. Code that holds the commit lock may
 //! only try-lock the file.
 
-use std::slice::from_ref;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -71,56 +70,88 @@ impl StoredObject {
     /// [`StoreError::NoRoom`] if there is no room; [`StoreError::NotFound`] if the object was
     /// replaced or removed. The caller can still use the chunk's data.
     pub async fn put_chunk(&self, index: u32, data: Bytes) -> Result<()> {
-        let is_damaged = self.is_chunk_damaged(index);
-        if self.has_chunk(index) && !is_damaged {
+        self.put_chunks(vec![(index, data)]).await
+    }
+
+    /// Like [`StoredObject::put_chunk`] for several different chunks, with one sync.
+    ///
+    /// # Errors
+    /// As [`StoredObject::put_chunk`]. Some of the chunks may have been added.
+    pub async fn put_chunks(&self, chunks: Vec<(u32, Bytes)>) -> Result<()> {
+        let mut missing = Vec::new();
+        let mut bytes = 0;
+        for (index, data) in chunks {
+            let is_damaged = self.is_chunk_damaged(index);
+            if self.has_chunk(index) && !is_damaged {
+                continue;
+            }
+            let wanted = self.described.manifest.chunk_length(index);
+            if wanted == 0 || data.len() as u64 != u64::from(wanted) {
+                let expected = format!("{wanted} bytes");
+                return Err(WireError::field("chunk length", data.len(), expected).into());
+            }
+            if is_damaged {
+                self.mend_chunk(index, data).await?;
+            } else {
+                bytes += charge::for_piece(wanted);
+                missing.push((index, data));
+            }
+        }
+        if missing.is_empty() {
             return Ok(());
         }
-        let wanted = self.described.manifest.chunk_length(index);
-        if wanted == 0 || data.len() as u64 != u64::from(wanted) {
-            let expected = format!("{wanted} bytes");
-            return Err(WireError::field("chunk length", data.len(), expected).into());
-        }
-        if is_damaged {
-            return self.mend_chunk(index, data).await;
-        }
-        let bytes = charge::for_piece(wanted);
-        match self.put_once(index, data.clone(), bytes).await {
+        match self.put_once(missing.clone()).await {
             Err(error) if error.is_disk_full() => {
                 self.shared.free_disk_space(bytes).await?;
-                self.put_once(index, data, bytes).await
+                self.put_once(missing).await
             }
             put => put,
         }
     }
 
-    async fn put_once(&self, index: u32, data: Bytes, bytes: u64) -> Result<()> {
-        let mut growth = self.shared.reserve(bytes).await?;
+    async fn put_once(&self, chunks: Vec<(u32, Bytes)>) -> Result<()> {
+        let mut reserved = Vec::new();
+        for (index, data) in chunks {
+            let growth = self.shared.reserve(charge::for_piece(data.len() as u32)).await?;
+            reserved.push((index, data, growth));
+        }
         let object = self.clone();
-        let put = move |shared: &Arc<StoreState>| {
-            let Some(absent) = &object.absent else { return Ok(()) };
-            let _writing = absent.writing();
-            if !absent.has(index) {
-                return Ok(());
+        self.shared.run("store-put", move |_| object.write_missing(reserved)).await
+    }
+
+    /// Writes, syncs and admits chunks. Blocks.
+    fn write_missing(&self, mut chunks: Vec<(u32, Bytes, Reservation)>) -> Result<()> {
+        let Some(absent) = &self.absent else { return Ok(()) };
+        let _writing = absent.writing();
+        chunks.retain(|(index, ..)| absent.has(*index));
+        if chunks.is_empty() {
+            return Ok(());
+        }
+        let disk = &self.shared.disk;
+        let file = &self.body.file;
+        let bytes: u64 = chunks.iter().map(|(_, data, _)| data.len() as u64).sum();
+        self.shared.check_disk(bytes)?;
+        disk.catalog.note_change(file.id)?;
+        let written =
+            chunks.iter().try_for_each(|(index, data, _)| file.write_at(data, self.offset(*index)));
+        let mut added = written.and_then(|()| file.sync());
+        let mut unused = Vec::new();
+        for (index, data, growth) in &mut chunks {
+            added = added.and_then(|()| self.admit(*index, absent, growth));
+            if added.is_ok() {
+                disk.memory.copy_chunk(file.id, *index, data);
+            } else {
+                unused.push(self.offset(*index)..self.offset(*index) + data.len() as u64);
             }
-            let (file, offset, bytes) =
-                (&object.body.file, object.offset(index), data.len() as u64);
-            shared.check_disk(bytes)?;
-            shared.disk.catalog.note_change(file.id)?;
-            let written = file.write_at(&data, offset).and_then(|()| file.sync());
-            let added = written.and_then(|()| object.admit(index, absent, &mut growth));
-            let range = offset..offset + bytes;
-            let is_free = added.is_ok()
-                || matches!(shared.disk.bodies.punch(file.id, from_ref(&range)), Ok(true));
-            if !is_free || shared.disk.catalog.forget_change(file.id).is_err() {
-                // A chunk that was not added still takes its space.
-                growth.forfeit();
-            }
-            added.map_err(|error| error.while_writing(&shared.dir, bytes))?;
-            shared.disk.memory.copy_chunk(file.id, index, &data);
-            shared.disk.sync_when_due();
-            Ok(())
-        };
-        self.shared.run("store-put", put).await
+        }
+        let is_free = unused.is_empty() || matches!(disk.bodies.punch(file.id, &unused), Ok(true));
+        if !is_free || disk.catalog.forget_change(file.id).is_err() {
+            // A chunk that was not added still takes its space.
+            chunks.into_iter().for_each(|(.., growth)| growth.forfeit());
+        }
+        added.map_err(|error| error.while_writing(&self.shared.dir, bytes))?;
+        disk.sync_when_due();
+        Ok(())
     }
 
     /// Marks a chunk on disk as present.

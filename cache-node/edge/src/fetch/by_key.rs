@@ -2,12 +2,11 @@
 //! assembled from parts.
 
 use std::ops::Range;
-use std::sync::Arc;
 
 use super::Fetcher;
 use super::heap::on_heap;
-use super::request::types::{ATTEMPTS_MAX, BodyStream, Extent, FetchError, FetchRequest, Result};
-use super::response::fetched::{BodySource, Fetched};
+use super::request::types::{ATTEMPTS_MAX, Extent, FetchError, FetchRequest, Result};
+use super::response::fetched::Fetched;
 use super::response::found::{FoundObject, LookupResult};
 use crate::origin::OriginError;
 
@@ -90,24 +89,6 @@ impl Fetcher {
         gap: Range<u32>,
     ) -> Result<Fetched> {
         let request = FetchRequest { fallback: None, ..request.clone() };
-        let object = found.with_body(&self.inner, request, true);
-        if let BodySource::Stored(body) = &object.body {
-            Arc::clone(body).find_source(gap).await?;
-        }
-        Ok(Fetched::Object(object))
-    }
-
-    /// Reads `range` of an object whose stored copy was damaged, or whose loan has ended; `None` if the
-    /// origin's response is no longer stored.
-    pub(super) async fn read_for_repair(
-        &self,
-        mut request: FetchRequest,
-        range: Range<u64>,
-    ) -> Result<Option<BodyStream>> {
-        request.refuses_loan = true;
-        let found = self.find(&mut request, &mut (0..ATTEMPTS_MAX)).await?;
-        let LookupResult::Object(found) = found else { return Ok(None) };
-        // Damage in the new object is not repaired: a disk that damages data twice is broken.
-        Ok(Some(found.with_body(&self.inner, request, false).body(Some(range))))
+        found.with_body_across_gap(&self.inner, request, gap).await.map(Fetched::Object)
     }
 }

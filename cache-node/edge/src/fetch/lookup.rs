@@ -35,8 +35,6 @@ enum ReadState {
     LookUp,
     /// Join the key's flight, or start it.
     Join,
-    /// Another request's flight ended with a loan. Concurrent readers share a stored copy instead.
-    JoinWithoutLoan,
     /// Check the object that was found: it may be another variant, or too old for the client.
     Check(FoundObject),
     /// The request waited for a response that turned out to be an error, or private to one user.
@@ -105,10 +103,7 @@ fn share_flight_result(mut found: FoundObject, waited: bool, facts: CopyFacts) -
     if found.lookup == Lookup::Miss {
         found.lookup = Lookup::Collapsed;
     }
-    if found.is_lent() {
-        ReadState::JoinWithoutLoan
-    } else if found.may_serve_other_requests(waited) && (!facts.is_overwritten || found.is_stale())
-    {
+    if found.may_serve_other_requests(waited) && (!facts.is_overwritten || found.is_stale()) {
         ReadState::Check(found)
     } else {
         ReadState::Validate(Some(found))
@@ -161,10 +156,6 @@ impl Fetcher {
                     self.admit_miss(request)?;
                     let is_first = joined.replace(request.key) != Some(request.key);
                     self.join(request, is_first).await?
-                }
-                ReadState::JoinWithoutLoan => {
-                    request.refuses_loan = true;
-                    ReadState::Join
                 }
                 // After an error or a private response, the next response may be shareable.
                 ReadState::Unshared if !std::mem::replace(&mut has_waited, true) => {
@@ -302,6 +293,11 @@ impl Fetcher {
             }
             // The request that started the flight always gets its response.
             FlightOutcome::Found(found) if started_flight => ReadState::Check(found),
+            // Concurrent readers share a stored copy instead of a loan.
+            FlightOutcome::Found(found) if found.is_lent() => {
+                self.inner.store.keep_next_read(request.key);
+                ReadState::Join
+            }
             FlightOutcome::Found(found) => {
                 let facts = self.inner.collect_facts_for(request, found.head());
                 share_flight_result(found, waited, facts)

@@ -20,6 +20,7 @@
 //! | `by_key` | gives a key's response the form that its client wants |
 //! | `compressed` | compressed copies of stored responses |
 //! | `ranges` | large objects that are fetched and stored in parts |
+//! | `reader` | streams the chunks of an object that was found |
 //! | `lookup` | the states of a request |
 //! | `flight_steps` | moves a flight from source to source |
 //! | `sources` | the store, peers and the origin; each takes a flight one step further |
@@ -50,6 +51,7 @@ mod public;
 mod purges;
 mod ranges;
 mod read;
+mod reader;
 mod request;
 mod response;
 mod sources;

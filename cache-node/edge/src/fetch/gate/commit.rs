@@ -8,11 +8,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use shoal_proto::{ChunkHash, Manifest, ObjectHead};
+use shoal_proto::limits::SMALL_OBJECT_BYTES_MAX;
+use shoal_proto::{ChunkHash, Manifest, ObjectHead, ObjectId};
 use shoal_swarm::{Live, SmallObject};
 use tokio::sync::RwLockReadGuard;
 
 use crate::directory::FenceVerdict;
+use crate::directory::HoldingChange;
 use crate::fetch::FetcherState;
 use crate::fetch::heap::on_heap;
 use crate::store::{Store, StoreError, StoredObject};
@@ -85,6 +87,13 @@ impl<'a> NewObject<'a> {
 }
 
 impl FetcherState {
+    /// Reports to the tier which chunks of the object this node holds.
+    pub(crate) async fn announce(&self, key: ObjectKey, object: ObjectId) {
+        let change = HoldingChange::from_stored(key, object, self.store.holding(&key));
+        let is_large = self.store.whole_length(&key) > Some(SMALL_OBJECT_BYTES_MAX);
+        self.directory.announce(HoldingChange { is_large, ..change }).await;
+    }
+
     /// Stores an object. `checked_position` is the position up to which the index or its holder has
     /// checked it. A purged object is completed for its current readers, and removed at once.
     ///

@@ -86,8 +86,6 @@ pub struct FetchRequest {
     /// The content locator that the key was derived from. Only content with this locator is stored
     /// under the key.
     pub(crate) locator: Option<ContentLocator>,
-    /// Another node's object must be stored here, even if it is bulky.
-    pub(crate) refuses_loan: bool,
     /// The request only asks for a permission.
     pub(crate) is_probe: bool,
     /// Why this request reads a fallback instead of contacting the origin. Such a request accepts a
@@ -162,7 +160,6 @@ impl FetchRequest {
             own_url: None,
             authorization: None,
             locator: None,
-            refuses_loan: false,
             is_probe: false,
             fallback: None,
             signed_range: None,

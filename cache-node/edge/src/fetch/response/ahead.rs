@@ -11,7 +11,7 @@ use crate::fetch::heap::on_heap;
 use crate::fetch::request::types::BodyStream;
 
 /// Like [`stream_growing`], but reads from the filling node until this node's copy has caught up.
-pub(super) fn stream_from_fill(live: Arc<Live>, range: Option<Range<u64>>) -> BodyStream {
+pub(crate) fn stream_from_fill(live: Arc<Live>, range: Option<Range<u64>>) -> BodyStream {
     let size = u64::from(live.head().chunk_size);
     let range = match (range, live.head().length) {
         (Some(range), Some(length)) if range.start >= size => range.start..range.end.min(length),

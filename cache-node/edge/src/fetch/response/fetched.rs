@@ -7,7 +7,6 @@ use bytes::Bytes;
 use futures::{StreamExt, stream};
 use shoal_proto::ObjectHead;
 
-use super::body::StoredBody;
 use crate::fetch::request::types::Lookup;
 use crate::metrics::ResponseSource;
 use crate::origin::{BodyError, BodyStream, OriginResponse};
@@ -41,9 +40,12 @@ pub struct FetchedObject {
 /// Streams a range that another source has failed to send, or repeats that source's error.
 pub(crate) type BodyRest = Arc<dyn Fn(Range<u64>, BodyError) -> BodyStream + Send + Sync>;
 
+/// Streams a range of a stored object, with the connection's queue of zero-copy parts.
+type StoredBody = Box<dyn Fn(Option<Range<u64>>, Option<PartQueue>) -> BodyStream + Send + Sync>;
+
 pub(crate) enum BodySource {
     Whole(Bytes),
-    Stored(Arc<StoredBody>),
+    Stored(StoredBody),
     /// A body with its length, and the source of the remaining bytes if the body fails.
     Continued(Box<Self>, u64, BodyRest),
     Streams(Box<dyn Fn(Option<Range<u64>>) -> BodyStream + Send + Sync>),
@@ -96,7 +98,7 @@ impl BodySource {
                 continue_after_error(first.stream(range, parts), wanted, Arc::clone(rest))
             }
             Self::Streams(body) => body(range),
-            Self::Stored(body) => Arc::clone(body).stream(range, parts),
+            Self::Stored(body) => body(range, parts),
             Self::Whole(whole) => {
                 let range = range.unwrap_or(0..whole.len() as u64);
                 let part = whole.slice(range.start as usize..range.end as usize);

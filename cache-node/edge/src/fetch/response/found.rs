@@ -5,18 +5,11 @@ use std::sync::Arc;
 
 use http::Method;
 use shoal_http::caching::conditional::{Preconditions, preconditions, range_applies};
-use shoal_http::caching::directives::RequestDirectives;
 use shoal_http::caching::{parts, serve};
 use shoal_proto::{Freshness, Manifest, ObjectHead};
 use shoal_swarm::{Live, LiveEnd, Loan};
 
-use super::ahead::stream_from_fill;
-use super::body::StoredBody;
-use super::fetched::{BodySource, FetchedObject};
-use super::lent_body::LentBody;
-use super::missing_chunks::ChunkFetcher;
 use crate::clock;
-use crate::fetch::FetcherState;
 use crate::fetch::request::types::{FetchError, FetchRequest, Lookup, OriginResponse, Result};
 use crate::metrics::ResponseSource;
 use crate::store::StoredObject;
@@ -32,17 +25,18 @@ pub(crate) enum LookupResult {
 /// An object that can serve requests.
 #[derive(Clone)]
 pub(crate) struct FoundObject {
-    object: ObjectState,
+    pub(crate) object: ObjectState,
     /// Where it comes from.
     pub(crate) tier: ResponseSource,
     /// How it was found.
     pub(crate) lookup: Lookup,
     /// A revalidated or composed head, which replaces the object's own for one request.
-    confirmed: Option<Arc<ObjectHead>>,
+    pub(crate) confirmed: Option<Arc<ObjectHead>>,
 }
 
+/// Where an object's body is.
 #[derive(Clone)]
-enum ObjectState {
+pub(crate) enum ObjectState {
     Stored(Arc<StoredObject>),
     Growing(Arc<Live>),
     Lent(Arc<Loan>),
@@ -196,50 +190,4 @@ impl FoundObject {
             Some(LiveEnd::Passed(_) | LiveEnd::Failed(_)) | None => Err(FetchError::Closed),
         }
     }
-
-    /// Attaches the body. Missing chunks are fetched on behalf of `request`, and so are damaged
-    /// ones if `repairs_damage` is set.
-    pub(crate) fn with_body(
-        self,
-        inner: &Arc<FetcherState>,
-        request: FetchRequest,
-        repairs_damage: bool,
-    ) -> FetchedObject {
-        let Self { object, tier, lookup, confirmed } = self;
-        match object {
-            ObjectState::Stored(object) => {
-                let head = confirmed.unwrap_or_else(|| object.manifest().shared_head());
-                let request = request_for_chunks(request);
-                let chunk_fetcher = ChunkFetcher::new(inner.clone(), request, repairs_damage);
-                let body = BodySource::Stored(Arc::new(StoredBody { object, chunk_fetcher }));
-                FetchedObject { head, tier, lookup, body, parts: None, grown_range: None }
-            }
-            ObjectState::Lent(loan) => {
-                let head = confirmed.unwrap_or_else(|| loan.manifest.shared_head());
-                let body = Arc::new(LentBody {
-                    inner: Arc::clone(inner),
-                    request: request_for_chunks(request),
-                    loan,
-                });
-                FetchedObject::new(head, tier, lookup, move |range| Arc::clone(&body).stream(range))
-            }
-            ObjectState::Growing(live) => {
-                let mut head = confirmed.unwrap_or_else(|| live.head().clone());
-                if head.length.is_none()
-                    && let Some(LiveEnd::Done(stored)) = live.end()
-                {
-                    Arc::make_mut(&mut head).length = Some(stored.manifest().length());
-                }
-                let lookup = if live.is_storing() { lookup } else { Lookup::NotStored };
-                FetchedObject::new(head, tier, lookup, move |range| {
-                    stream_from_fill(live.clone(), range)
-                })
-            }
-        }
-    }
-}
-
-/// The client's cache directives do not apply to fetching chunks.
-fn request_for_chunks(request: FetchRequest) -> FetchRequest {
-    FetchRequest { client: RequestDirectives::default(), ..request.without_client() }
 }

@@ -43,10 +43,7 @@ impl FetcherState {
     /// Finds the fresh object that this node would have stored if it were not bulky, for a request that
     /// starts no download.
     pub(crate) async fn find_lent(&self, request: &FetchRequest) -> Option<FoundObject> {
-        if request.refuses_loan
-            || request.avoid.is_some()
-            || !self.store.has_read_bulky(&request.key)
-        {
+        if request.avoid.is_some() || !self.store.has_read_bulky(&request.key) {
             return None;
         }
         let search = self.find_peer_manifest(&request.site, request.key);
@@ -221,7 +218,6 @@ impl<'a> PeerPull<'a> {
     ) -> Option<Loan> {
         let is_plain_download = self.job.reads_through()
             && self.job.serves_client()
-            && !self.job.request.refuses_loan
             && self.job.request.signed_range.is_none()
             && self.job.live.is_none()
             && !self.state.is_hidden();

@@ -1,60 +1,47 @@
 //! Fetches chunks that a response needs and this node lacks. Missing chunks are fetched in batches
-//! when a reader needs them, from peers or else from the origin, and are stored. If a chunk is
-//! damaged on disk, the store drops its object; the object is then fetched again, and the response
-//! continues from the new copy. Of a pinned object, only the damaged chunk is fetched.
+//! when a reader needs them, from peers or else from the origin, and are stored. So are the damaged
+//! chunks of a pinned object.
 //!
 //! Invariants: a chunk is used only if it matches the hash in the manifest of the object being
 //! sent, whatever its source. Only one batch per object is fetched at a time, so concurrent readers
-//! share it. Chunks are stored as they arrive, so a batch is not held in memory. A response begins
+//! share it. Chunks are stored in small groups, so a batch is not held in memory. A response begins
 //! only after a source for its first missing chunk has answered.
 //!
 //! Limitation: if two nodes miss a chunk that no other node has, both request it from the origin.
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures::{FutureExt, StreamExt};
 use http::StatusCode;
-use parking_lot::Mutex;
 use shoal_http::caching::freshness::ExchangeTimes;
 use shoal_http::message::resume::Continuation;
-use shoal_proto::limits::SMALL_OBJECT_BYTES_MAX;
-use shoal_proto::{ChunkHash, ObjectId, ObjectKey, RpcError};
+use shoal_proto::{ChunkHash, ObjectKey, RpcError};
 use shoal_swarm::ChunkTarget;
 use tokio::sync::oneshot;
 
-use super::body::StoredBody;
-use crate::directory::{ChunkHolder, HoldingChange};
+use super::ChunkReader;
+use crate::directory::ChunkHolder;
 use crate::fetch::request::remaining_range::RemainingRange;
-use crate::fetch::request::types::{
-    BodyError, BodyPiece, BodyStream, Extent, FetchError, FetchRequest, OriginResponse,
-};
+use crate::fetch::request::types::{BodyError, BodyPiece, BodyStream, FetchError, OriginResponse};
 use crate::fetch::{Fetcher, FetcherState};
 use crate::origin::OriginError;
 use crate::store::{StoreError, StoredObject};
 use crate::{clock, trace};
 
 /// The size of a response's first batch, and of every batch of a range request.
-const BATCH_BYTES: u64 = 4 * 1024 * 1024;
+pub(super) const BATCH_BYTES: u64 = 4 * 1024 * 1024;
 /// Each batch can cost a request to the origin, so those of a whole download grow up to this size.
 const BATCH_BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// How long a batch should take, since its reader waits for all of it.
 const BATCH_TIME: Duration = Duration::from_secs(2);
 /// Holders that are tried for a batch of chunks before the origin.
 const HOLDERS_MAX: usize = 4;
-
-/// Fetches the chunks of one response that this node does not have.
-pub(crate) struct ChunkFetcher {
-    inner: Arc<FetcherState>,
-    request: FetchRequest,
-    /// Whether damaged chunks are replaced.
-    repairs_damage: bool,
-    /// The object that gained chunks. The tier is notified on drop.
-    stored: Mutex<Option<(ObjectKey, ObjectId)>>,
-    next_batch_bytes: Mutex<u64>,
-}
+/// Received chunks are stored once they have this size together, since each group costs a sync.
+const GROUP_BYTES: usize = 2 * 1024 * 1024;
 
 /// A batch of chunks being fetched.
 struct ChunkBatch<'a> {
@@ -64,6 +51,8 @@ struct ChunkBatch<'a> {
     /// The chunk that the reader waits for.
     first: u32,
     data: Option<Bytes>,
+    /// Verified chunks that are not stored yet.
+    group: Vec<(u32, Bytes)>,
     waiting_head: Option<WaitingHead>,
 }
 
@@ -74,86 +63,35 @@ struct WaitingHead {
     error: FetchError,
 }
 
-impl StoredBody {
+impl ChunkReader {
     /// Starts to fetch the first batch of `wanted`, and waits until a source has answered.
     ///
     /// # Errors
     /// When no peer has the first chunk, and the origin fails or has another version.
-    pub(crate) async fn find_source(self: Arc<Self>, wanted: Range<u32>) -> Result<(), FetchError> {
-        let inner = Arc::clone(&self.chunk_fetcher.inner);
-        let guard = inner.chunk_locks.lock_for(self.object.object_id()).lock_owned().await;
-        if self.object.has_chunk(wanted.start) {
+    pub(super) async fn find_source(
+        self: Arc<Self>,
+        object: Arc<StoredObject>,
+        wanted: Range<u32>,
+    ) -> Result<(), FetchError> {
+        let inner = Arc::clone(&self.inner);
+        let guard = inner.chunk_locks.lock_for(object.object_id()).lock_owned().await;
+        if object.has_chunk(wanted.start) {
             return Ok(());
         }
         let (failure, failed) = oneshot::channel();
-        let error = FetchError::OtherVersion { origin: self.chunk_fetcher.request.site.origin() };
+        let error = FetchError::OtherVersion { origin: self.request.site.origin() };
         let fetch = async move {
             let head = Some(WaitingHead { failure, error });
-            drop(self.chunk_fetcher.fetch_next_batch(&self.object, wanted, head).await);
+            drop(self.fetch_next_batch(&object, wanted, head).await);
             drop(guard);
         };
         inner.tasks.spawn_until_stopped("first-batch", trace::carried(fetch.boxed()));
         failed.await.map_or(Ok(()), Err)
     }
-}
 
-impl ChunkFetcher {
-    pub(crate) fn new(
-        inner: Arc<FetcherState>,
-        request: FetchRequest,
-        repairs_damage: bool,
-    ) -> Self {
-        Self {
-            inner,
-            request,
-            repairs_damage,
-            stored: Mutex::default(),
-            next_batch_bytes: Mutex::new(BATCH_BYTES),
-        }
-    }
-
-    /// Replaces a chunk that was damaged on disk.
-    ///
-    /// # Errors
-    /// When repair is off, or the object cannot be fetched again or has changed.
-    pub(crate) async fn replace_chunk(
-        &self,
-        object: &StoredObject,
-        index: u32,
-        damage: StoreError,
-    ) -> BodyPiece {
-        let manifest = object.manifest();
-        if object.is_chunk_damaged(index) || self.inner.is_pinned(object) {
-            return self.fetch_batch(ChunkBatch::new(object, vec![index])).await;
-        }
-        let Some(hash) = manifest.hash(index).filter(|_| self.repairs_damage) else {
-            return Err(BodyError::new(damage));
-        };
-        let start = u64::from(index) * u64::from(manifest.head().chunk_size);
-        let length = manifest.chunk_length(index) as usize;
-        let chunk = self.fetch_again(start..start + length as u64).await?;
-        if ChunkHash::from_chunk(&chunk) == hash { Ok(chunk) } else { Err(other_version()) }
-    }
-
-    /// Fetches the object again through the read path, and returns `range` of it. May return
-    /// slightly more if the version has changed.
-    async fn fetch_again(&self, range: Range<u64>) -> BodyPiece {
-        let length = (range.end - range.start) as usize;
-        let mut request = FetchRequest { range: None, ..self.request.clone() };
-        if request.part().is_none() {
-            // The object was stored whole, not in parts.
-            request.extent = Extent::Whole;
-        }
-        let fetcher = Fetcher { inner: self.inner.clone() };
-        let body = fetcher.read_for_repair(request, range).await.map_err(BodyError::new)?;
-        let mut body = body.ok_or_else(other_version)?;
-        let mut chunk = BytesMut::with_capacity(length);
-        while chunk.len() <= length
-            && let Some(piece) = body.next().await
-        {
-            chunk.extend_from_slice(&piece?);
-        }
-        Ok(chunk.freeze())
+    /// Replaces a damaged chunk of a pinned object.
+    pub(super) async fn mend_chunk(&self, object: &StoredObject, index: u32) -> BodyPiece {
+        self.fetch_batch(ChunkBatch::new(object, vec![index])).await
     }
 
     /// Fetches the first chunk of `wanted`. The rest of the range is how far the reader may
@@ -161,7 +99,7 @@ impl ChunkFetcher {
     ///
     /// # Errors
     /// When neither a peer nor the origin has the chunk any more.
-    pub(crate) async fn fetch_chunk(&self, object: &StoredObject, wanted: Range<u32>) -> BodyPiece {
+    pub(super) async fn fetch_chunk(&self, object: &StoredObject, wanted: Range<u32>) -> BodyPiece {
         let index = wanted.start;
         let chunk_lock = self.inner.chunk_locks.lock_for(object.object_id());
         let _guard = chunk_lock.lock().await;
@@ -182,23 +120,25 @@ impl ChunkFetcher {
         waiting_head: Option<WaitingHead>,
     ) -> BodyPiece {
         let index = wanted.start;
-        let batch_bytes = *self.next_batch_bytes.lock();
+        let batch_bytes = self.next_batch_bytes.load(Ordering::Relaxed);
         let batch_chunks = count_batch_chunks(object, batch_bytes);
         let end = wanted.end.min(index.saturating_add(batch_chunks)).max(index + 1);
         let missing = (index..end).take_while(|chunk| !object.has_chunk(*chunk)).collect();
         let begun = clock::monotonic();
-        let batch = ChunkBatch { object, missing, first: index, data: None, waiting_head };
+        let batch = ChunkBatch { first: index, waiting_head, ..ChunkBatch::new(object, missing) };
         let chunk = self.fetch_batch(batch).await;
         // Chunks that the store has refused are fetched again.
         let may_grow = self.request.range.is_none() && object.has_chunk(end - 1);
-        *self.next_batch_bytes.lock() =
+        let next_bytes =
             if may_grow { scale_batch(batch_bytes, clock::since(begun)) } else { BATCH_BYTES };
+        self.next_batch_bytes.store(next_bytes, Ordering::Relaxed);
         chunk
     }
 
     /// Fetches a batch from holders, or else from the origin, and returns its first chunk.
     async fn fetch_batch(&self, mut batch: ChunkBatch<'_>) -> BodyPiece {
-        let (object, index) = (batch.object, batch.first);
+        let object = batch.object;
+        let index = batch.first;
         let slow = self.inner.fetch_from_holders(&mut batch).await;
         if batch.missing.contains(&index)
             && let Err(error) = self.fetch_from_origin(&mut batch).await
@@ -214,6 +154,7 @@ impl ChunkFetcher {
                 return Err(error);
             }
         }
+        batch.store_group().await;
         *self.stored.lock() = Some((object.manifest().head().key, object.object_id()));
         batch.data.ok_or_else(|| BodyError::new("a missing chunk could not be fetched"))
     }
@@ -310,7 +251,7 @@ impl ChunkFetcher {
     }
 }
 
-impl Drop for ChunkFetcher {
+impl Drop for ChunkReader {
     fn drop(&mut self) {
         if let Some((key, object)) = self.stored.get_mut().take() {
             let inner = Arc::clone(&self.inner);
@@ -340,10 +281,6 @@ fn describes_content(status: StatusCode) -> bool {
     status.is_success() || matches!(status, StatusCode::NOT_FOUND | StatusCode::GONE)
 }
 
-fn other_version() -> BodyError {
-    BodyError::new("the object was damaged on disk and has changed since")
-}
-
 impl<'a> ChunkBatch<'a> {
     fn new(object: &'a StoredObject, missing: Vec<u32>) -> Self {
         Self {
@@ -351,6 +288,7 @@ impl<'a> ChunkBatch<'a> {
             first: missing.first().copied().unwrap_or(0),
             missing,
             data: None,
+            group: Vec::new(),
             waiting_head: None,
         }
     }
@@ -366,10 +304,17 @@ impl<'a> ChunkBatch<'a> {
             self.data = Some(data.clone());
             self.waiting_head = None;
         }
-        if let Err(error) = self.object.put_chunk(index, data.clone()).await {
-            tracing::debug!(%error, index, "a chunk was served but could not be stored");
+        self.group.push((index, data.clone()));
+        if self.group.len() * data.len() >= GROUP_BYTES {
+            self.store_group().await;
         }
         true
+    }
+
+    async fn store_group(&mut self) {
+        if let Err(error) = self.object.put_chunks(std::mem::take(&mut self.group)).await {
+            tracing::debug!(%error, "chunks were served but could not be stored");
+        }
     }
 }
 
@@ -396,7 +341,7 @@ fn count_batch_chunks(object: &StoredObject, bytes: u64) -> u32 {
 }
 
 impl FetcherState {
-    fn is_pinned(&self, object: &StoredObject) -> bool {
+    pub(super) fn is_pinned(&self, object: &StoredObject) -> bool {
         self.directory.is_pinned(&object.manifest().head().key, object.object_id())
     }
 
@@ -430,6 +375,7 @@ impl FetcherState {
                 None => slow.push(holder),
             }
         }
+        batch.store_group().await;
         slow
     }
 
@@ -467,13 +413,6 @@ impl FetcherState {
             peers.received(peer, data.len() as u64);
         }
         Ok(())
-    }
-
-    /// Reports to the tier which chunks of the object this node holds.
-    pub(crate) async fn announce(&self, key: ObjectKey, object: ObjectId) {
-        let change = HoldingChange::from_stored(key, object, self.store.holding(&key));
-        let is_large = self.store.whole_length(&key) > Some(SMALL_OBJECT_BYTES_MAX);
-        self.directory.announce(HoldingChange { is_large, ..change }).await;
     }
 }
 

@@ -1,0 +1,50 @@
+//! Reads chunks from the node that has lent their object.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use futures::TryFutureExt;
+use futures::stream::{self, StreamExt};
+use shoal_swarm::Loan;
+use tokio::sync::oneshot;
+
+use super::ChunkReader;
+use crate::fetch::request::types::{BodyError, BodyPiece, BodyStream};
+use crate::fetch::response::body::slice_to_range;
+
+/// Chunks fetched ahead of the client.
+const FETCH_AHEAD_CHUNKS: usize = 4;
+
+/// Fails a body once its holder has recalled the loan.
+pub(super) fn end_at_recall(body: BodyStream, loan: Arc<Loan>) -> BodyStream {
+    Box::pin(body.map(move |piece| {
+        if loan.is_recalled() { Err(BodyError::new("the loan was recalled")) } else { piece }
+    }))
+}
+
+impl ChunkReader {
+    pub(super) fn stream_lent(self: Arc<Self>, loan: Arc<Loan>, range: Range<u64>) -> BodyStream {
+        let pieces = stream::iter(self.list_chunks(&range)).map(move |index| {
+            let start = self.chunk_start(index);
+            let range = range.clone();
+            self.fetch_lent(Arc::clone(&loan), index)
+                .map_ok(move |chunk| slice_to_range(&chunk, start, &range))
+        });
+        Box::pin(pieces.buffered(FETCH_AHEAD_CHUNKS))
+    }
+
+    /// Fetches a chunk in a task, so that a client's pause neither blocks the lane nor counts as a slow
+    /// holder.
+    fn fetch_lent(&self, loan: Arc<Loan>, index: u32) -> impl Future<Output = BodyPiece> + use<> {
+        let inner = Arc::clone(&self.inner);
+        let (sender, fetched) = oneshot::channel();
+        self.inner.tasks.spawn("lent-chunk", async move {
+            let chunk = tokio::select! {
+                chunk = loan.fetch_chunk(index) => chunk.map_err(BodyError::new),
+                () = inner.wait_until_slow(loan.holder.id) => Err(BodyError::new("the holder is slow")),
+            };
+            drop(sender.send(chunk));
+        });
+        async { fetched.await.map_err(BodyError::new)? }
+    }
+}

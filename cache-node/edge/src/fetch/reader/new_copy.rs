@@ -1,0 +1,72 @@
+//! Fetches and stores an object again, and continues a response from that copy.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use futures::stream;
+use shoal_proto::ChunkHash;
+
+use super::ChunkReader;
+use super::missing_chunks::cut_chunk;
+use crate::fetch::Fetcher;
+use crate::fetch::request::remaining_range::RemainingRange;
+use crate::fetch::request::types::{ATTEMPTS_MAX, BodyError, BodyStream, Extent, FetchRequest};
+use crate::fetch::response::body::slice_to_range;
+use crate::fetch::response::found::LookupResult;
+
+impl ChunkReader {
+    /// Streams `rest`, at which the first source has failed with `error`.
+    pub(super) async fn open_new_copy(
+        self: Arc<Self>,
+        rest: Range<u64>,
+        error: BodyError,
+    ) -> BodyStream {
+        tracing::debug!(%error, "a response continues from a new copy");
+        let chunks = self.list_chunks(&rest);
+        let bytes = self.chunk_start(chunks.start)
+            ..self.chunk_start(chunks.end).min(self.manifest().length());
+        let mut request = FetchRequest { range: None, ..self.request.clone() };
+        if request.part().is_none() {
+            request.extent = Extent::Whole;
+        }
+        self.inner.store.keep_next_read(request.key);
+        let fetcher = Fetcher { inner: Arc::clone(&self.inner) };
+        let found = fetcher.find(&mut request, &mut (0..ATTEMPTS_MAX)).await;
+        let mut copy: BodyStream = match found {
+            // Damage in the new object is not repaired: a disk that damages data twice is broken.
+            Ok(LookupResult::Object(found)) if !found.is_lent() => {
+                found.with_body(&self.inner, request, false).body(Some(bytes.clone()))
+            }
+            _ => Box::pin(stream::iter([Err(error)])),
+        };
+        if self.is_lent() {
+            // This node may have no room for a bulky object.
+            let head = self.manifest().head().clone();
+            copy =
+                RemainingRange::new(&self.inner, &self.request, head, bytes).resumable(copy, None);
+        }
+        self.verify_chunks(copy, rest)
+    }
+
+    /// Yields `range` of a body that begins with the first chunk of that range. Fails at the first short
+    /// or wrong chunk.
+    fn verify_chunks(self: Arc<Self>, body: BodyStream, range: Range<u64>) -> BodyStream {
+        let start = (body, BytesMut::new(), self.list_chunks(&range));
+        Box::pin(stream::try_unfold(start, move |(mut body, mut received, mut chunks)| {
+            let reader = Arc::clone(&self);
+            let range = range.clone();
+            async move {
+                let Some(index) = chunks.next() else { return Ok(None) };
+                let hash = reader.manifest().hash(index);
+                let length = reader.manifest().chunk_length(index) as usize;
+                let chunk = cut_chunk(&mut body, &mut received, length).await?;
+                let Some(chunk) = chunk.filter(|it| Some(ChunkHash::from_chunk(it)) == hash) else {
+                    return Err(BodyError::new("the origin has changed the object"));
+                };
+                let piece = slice_to_range(&chunk, reader.chunk_start(index), &range);
+                Ok(Some((piece, (body, received, chunks))))
+            }
+        }))
+    }
+}
