@@ -1,5 +1,9 @@
 //! *Bulky* objects take so much of a full store that a second copy would evict many last copies. They
 //! stay on the node that filled them, and other nodes read them from there.
+//!
+//! An object is bulky above 1/32 of the budget. It moves to its owner only if that node has filled no
+//! such objects recently. A reader stores it at its third read in a row. Without these rules, the
+//! benchmark with image layers fetches 25 to 33 % more bytes from the origin.
 
 use std::collections::{HashMap, HashSet};
 

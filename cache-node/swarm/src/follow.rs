@@ -4,6 +4,9 @@
 //!
 //! Small objects, and slow responses of unknown length, are also sent in [`pieces`] while a chunk
 //! is incomplete. A larger object of known length is a download, which gains nothing from that.
+//!
+//! The object cannot be evicted while a follower's stream is open. A swarm fetches chunks out of order,
+//! so the holes of one object would cost dozens of requests to the origin.
 
 mod pieces;
 

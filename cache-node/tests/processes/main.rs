@@ -103,6 +103,7 @@ mod tag_purges;
 mod tiers;
 mod traces;
 mod uncached;
+mod upload_limit;
 mod variants;
 mod visitors;
 mod void_protections;

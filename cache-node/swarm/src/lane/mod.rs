@@ -1,6 +1,7 @@
 //! Lanes: separate connections that carry chunks in Shoal's own frame format. In a transfer by
 //! gRPC, most of the cost is caused by an additional copy on both sides and by HTTP/2's framing.
-//! All other calls between peers use gRPC.
+//! All other calls between peers use gRPC. So do chunks for older members and in clusters without
+//! TLS, which takes 1.2 to 1.5 times the CPU time.
 //!
 //! A frame consists of a header of [`HEADER_BYTES`] and the data that it announces. Numbers are
 //! big-endian.
