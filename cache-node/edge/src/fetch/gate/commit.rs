@@ -9,12 +9,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use shoal_proto::limits::SMALL_OBJECT_BYTES_MAX;
-use shoal_proto::{ChunkHash, Manifest, ObjectHead, ObjectId};
+use shoal_proto::{ChunkHash, Manifest, ObjectHead, ObjectId, ObjectKey};
 use shoal_swarm::{Live, SmallObject};
 use tokio::sync::RwLockReadGuard;
 
-use crate::directory::FenceVerdict;
-use crate::directory::HoldingChange;
+use crate::directory::{FenceVerdict, HoldingChange};
 use crate::fetch::FetcherState;
 use crate::fetch::heap::on_heap;
 use crate::store::{Store, StoreError, StoredObject};
