@@ -51,6 +51,7 @@ mod indexes;
 mod limits;
 mod listing;
 mod logins;
+mod many_purges;
 mod membership;
 mod mirrors;
 mod mixed_versions;

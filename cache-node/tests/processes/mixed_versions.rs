@@ -33,7 +33,7 @@ fn read_config(cluster: &Cluster, name: &str, key: &str) -> String {
     config.parse::<toml::Table>().unwrap()["cluster"][key].as_str().unwrap().to_owned()
 }
 
-fn connect(cluster: &Cluster, name: &str) -> Channel {
+pub(crate) fn connect(cluster: &Cluster, name: &str) -> Channel {
     Channels::new(Security::Insecure)
         .channel_to(&read_config(cluster, name, "listen"), name)
         .unwrap()

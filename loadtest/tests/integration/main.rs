@@ -23,6 +23,7 @@ mod run;
 mod secure;
 mod shapes;
 mod shared;
+mod sizing;
 #[path = "../../../ci/skip.rs"]
 mod skip;
 mod support;
