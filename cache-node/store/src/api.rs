@@ -1,11 +1,10 @@
-//! Opens and closes a [`Store`], looks objects up, and passes hints to the eviction policy.
+//! Opens and closes a [`Store`], and looks up and refreshes its objects.
 
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use shoal_proto::{Manifest, ObjectHead, ObjectId, ObjectKey};
-use tokio::sync::{broadcast, watch};
+use shoal_proto::{Manifest, ObjectHead, ObjectKey};
+use tokio::sync::watch;
 
 use super::config::StoreConfig;
 use super::error::Result;
@@ -13,32 +12,15 @@ use super::memory::CachedManifest;
 use super::object::{Hit, StoredObject};
 use super::shared::{Store, StoreState};
 use super::sizing::Sizing;
-use super::table::{TableEntry, UseObserver};
-use super::{borrowed, charge, read, recover, room, write, write_recovery};
+use super::table::TableEntry;
+use super::{borrowed, charge, read, recover, room, write_recovery};
 use crate::metrics::{ResponseSource, StoreMetrics};
 use crate::tasks;
 
-/// Most keys that [`Store::list`] returns.
-pub const LIST_MAX: usize = 1024;
 /// Most attempts of a lookup whose object changes meanwhile.
 const LOOKUPS_MAX: usize = 4;
 /// How long [`Store::close`] waits until space is freed.
 const CLOSE_DEADLINE: Duration = Duration::from_secs(10);
-
-/// The current contents of a store.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Usage {
-    /// Used bytes of the budget: stored, being filled, or removed but still being read.
-    pub bytes: u64,
-    /// The budget.
-    pub budget_bytes: u64,
-    /// Number of stored objects.
-    pub objects: usize,
-    /// Most objects.
-    pub objects_max: usize,
-    /// Used bytes of the memory cache.
-    pub memory_bytes: u64,
-}
 
 impl Store {
     /// Opens the store, creating its directory if necessary. Deletes what an earlier process left
@@ -114,30 +96,6 @@ impl Store {
         })
     }
 
-    /// Returns the id of the object stored under `key`. Never waits, and does not count as a use.
-    pub fn locate(&self, key: &ObjectKey) -> Option<ObjectId> {
-        read(&self.shared.table).get(key).map(|entry| entry.object_id)
-    }
-
-    /// Returns the id of the object stored under `key`, and one bit per present chunk, least
-    /// significant first; no bits if all are present. Never waits, and does not count as a use.
-    pub fn holding(&self, key: &ObjectKey) -> Option<(ObjectId, Option<Vec<u8>>)> {
-        read(&self.shared.table).get(key).map(|entry| (entry.object_id, entry.held()))
-    }
-
-    /// Returns the length of the object stored under `key`, if all its chunks are present. Never
-    /// waits, and does not count as a use.
-    pub fn whole_length(&self, key: &ObjectKey) -> Option<u64> {
-        let table = read(&self.shared.table);
-        table.get(key).filter(|entry| entry.held().is_none()).map(|entry| entry.length)
-    }
-
-    /// Returns the number of chunks of the object stored under `key`, and the ranges of present
-    /// ones. Never waits, and does not count as a use.
-    pub fn runs(&self, key: &ObjectKey) -> Option<(u32, Vec<Range<u32>>)> {
-        read(&self.shared.table).get(key).map(|entry| (entry.chunks, entry.runs()))
-    }
-
     /// Replaces a stored object's headers and freshness, and thus its manifest.
     ///
     /// # Errors
@@ -161,6 +119,23 @@ impl Store {
             Ok(StoredObject::from_lookup(Arc::clone(shared), described, found))
         };
         self.shared.run("store-refresh", renew).await
+    }
+
+    /// Like [`Store::refresh`], for an object that may be borrowed.
+    ///
+    /// # Errors
+    /// As [`Store::refresh`].
+    pub async fn refresh_object(
+        &self,
+        object: &StoredObject,
+        manifest: Manifest,
+    ) -> Result<Arc<StoredObject>> {
+        match object.borrowed.as_ref().filter(|_| self.locate(&manifest.head().key).is_none()) {
+            Some(chunks) => Ok(self
+                .shared
+                .keep_borrowed(borrowed::detach_headers(&manifest), Arc::clone(chunks))),
+            None => self.refresh(manifest).await,
+        }
     }
 
     /// Stores the *mark*, a number that the caller chooses. If a later process reads this mark, all
@@ -193,103 +168,6 @@ impl Store {
     /// readable either way.
     pub fn refusal(&self) -> watch::Receiver<Option<String>> {
         self.shared.disk.catalog.health.watch()
-    }
-
-    /// The current contents of the store.
-    pub fn usage(&self) -> Usage {
-        Usage {
-            bytes: self.shared.budget.used(),
-            budget_bytes: self.shared.budget.limit(),
-            objects: read(&self.shared.table).len(),
-            objects_max: self.shared.objects_max,
-            memory_bytes: self.shared.disk.memory.bytes(),
-        }
-    }
-
-    /// Returns up to `limit` and [`LIST_MAX`] keys after `after` with their objects, in key order.
-    pub fn list(&self, after: Option<ObjectKey>, limit: usize) -> Vec<(ObjectKey, ObjectId)> {
-        let table = read(&self.shared.table);
-        let listed = table.after(after).take(limit.min(LIST_MAX));
-        listed.map(|(key, entry)| (*key, entry.object_id)).collect()
-    }
-
-    /// Reports objects that were evicted, removed, dropped or replaced, as a whole or in part;
-    /// [`Store::holding`] returns what remains. A receiver that falls behind gets an error, and
-    /// must compare with [`Store::list`]. The object may have been stored again: check
-    /// [`Store::locate`] before acting on a report.
-    pub fn evictions(&self) -> broadcast::Receiver<(ObjectKey, ObjectId)> {
-        self.shared.losses.subscribe()
-    }
-
-    /// Replaces the list of objects that other nodes keep. Those that were not used recently are evicted
-    /// before all other objects.
-    pub fn set_duplicates(&self, duplicates: Vec<(ObjectKey, ObjectId)>) {
-        let mark = |(key, object)| read(&self.shared.table).mark_duplicate(&key, object);
-        let mut marked: Vec<_> = duplicates.into_iter().filter_map(mark).collect();
-        marked.sort_unstable();
-        write(&self.shared.table).set_duplicates(&marked);
-    }
-
-    /// Sets the function that gets each use and each new key. It runs under the table's lock, so it
-    /// must be quick, and must not call the store.
-    pub fn observe_uses(&self, observer: UseObserver) {
-        write(&self.shared.table).observer = Some(observer);
-    }
-
-    /// Adds to the list of [`Store::set_duplicates`].
-    pub fn add_duplicate(&self, key: ObjectKey, object: ObjectId) {
-        write(&self.shared.table).add_duplicate(&key, object);
-    }
-
-    /// Records that an object cannot be borrowed. Reads then keep it as a duplicate, like a large one.
-    pub fn mark_needs_disk(&self, key: &ObjectKey) {
-        read(&self.shared.table).mark_needs_disk(key);
-    }
-
-    /// Whether an object has been used often enough to outlast new ones.
-    pub fn is_popular(&self, key: &ObjectKey) -> bool {
-        read(&self.shared.table).is_popular(key)
-    }
-
-    /// Lets an object outlast new ones, unless it is a cold duplicate.
-    pub fn mark_popular(&self, key: &ObjectKey) {
-        read(&self.shared.table).mark_popular(key);
-    }
-
-    /// Marks an object as popular. It is not evicted as a duplicate until the store has written as many
-    /// further bytes as its budget.
-    pub fn expect_use(&self, key: &ObjectKey) {
-        write(&self.shared.table).expect_use(key);
-    }
-
-    /// Like [`Store::expect_use`], but outlasts a restart. The next process counts the objects that were
-    /// stored later as the bytes written since.
-    pub async fn mark_prefetched(&self, keys: Vec<ObjectKey>) {
-        keys.iter().for_each(|key| self.expect_use(key));
-        let mark = move |shared: &Arc<StoreState>| {
-            keys.iter().try_for_each(|key| {
-                let _turn = shared.commit_turn();
-                shared.disk.catalog.update(key, None, |record| record.is_prefetched = true)
-            })
-        };
-        if let Err(error) = self.shared.run("store-mark", mark).await {
-            tracing::debug!(%error, "a prefetch was not recorded on disk");
-        }
-    }
-
-    /// A counter that grows by the size of everything that is stored.
-    pub fn written_bytes(&self) -> u64 {
-        read(&self.shared.table).written_bytes()
-    }
-
-    /// Number of objects stored since the start.
-    pub fn stored(&self) -> u64 {
-        self.shared.metrics.stored.get()
-    }
-
-    /// Number of objects, and parts of objects, evicted since the start.
-    pub fn evicted(&self) -> u64 {
-        self.shared.metrics.evictions.get() + self.shared.metrics.parts_evicted.get()
     }
 
     /// Writes everything to disk and waits until space is freed, for a graceful shutdown. Without

@@ -20,10 +20,10 @@ use rustix::buffer::spare_capacity;
 use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate};
 use rustix::io::{pread, retry_on_intr};
 
-use super::cached_read::supports_cached_reads;
+use super::buffers::Buffers;
 use super::chunk_buffer::ChunkBuffer;
 use super::error::{Fault, Result, StoreError};
-use super::slices::Buffers;
+use super::page_cache::supports_cached_reads;
 use super::{FileId, lock};
 
 /// Written to test whether the disk accepts writes.

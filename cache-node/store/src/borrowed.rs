@@ -81,23 +81,6 @@ impl Store {
         self.shared.keep_borrowed(detach_headers(manifest), chunks)
     }
 
-    /// Like [`Store::refresh`], for an object that may be borrowed.
-    ///
-    /// # Errors
-    /// As [`Store::refresh`].
-    pub async fn refresh_object(
-        &self,
-        object: &StoredObject,
-        manifest: Manifest,
-    ) -> Result<Arc<StoredObject>> {
-        match object.borrowed.as_ref().filter(|_| self.locate(&manifest.head().key).is_none()) {
-            Some(chunks) => {
-                Ok(self.shared.keep_borrowed(detach_headers(&manifest), Arc::clone(chunks)))
-            }
-            None => self.refresh(manifest).await,
-        }
-    }
-
     /// The keys of all borrowed objects, with their uses since the last call.
     pub fn take_borrowed_uses(&self) -> Vec<(ObjectKey, u8)> {
         let borrowed = self.shared.disk.memory.list_borrowed();

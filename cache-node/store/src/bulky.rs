@@ -5,8 +5,6 @@
 //! such objects recently. A reader stores it at its third read in a row. Without these rules, the
 //! benchmark with image layers fetches 25 to 33 % more bytes from the origin.
 
-use std::collections::{HashMap, HashSet};
-
 use shoal_proto::ObjectKey;
 use shoal_proto::limits::SMALL_OBJECT_BYTES_MAX;
 
@@ -20,17 +18,6 @@ const COUNTED_KEYS_MAX: usize = 4_096;
 /// Number of copies that a node declines after it has filled a bulky object. It then takes copies
 /// again, so that the disks of nodes without clients are used too.
 const DECLINES_PER_FILL: u32 = 8;
-
-/// Recent reads and fills of bulky objects.
-#[derive(Debug, Default)]
-pub(super) struct BulkyHistory {
-    reads: HashMap<ObjectKey, u8>,
-    /// The objects that are stored at their next read.
-    kept: HashSet<ObjectKey>,
-    /// The value of [`Store::written_bytes`] at which the read counts are reset.
-    reads_expire_at_bytes: u64,
-    declines_left: u32,
-}
 
 impl Store {
     /// An unused duplicate becomes cold after the store has written this many bytes. Objects above this

@@ -9,15 +9,10 @@
 //! and delay no other connection. So do bodies in the catalog, because RocksDB cannot read from the
 //! page cache without the risk of waiting.
 
-use std::io::IoSliceMut;
-use std::os::fd::AsFd;
-use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use rocksdb::{ReadOptions, ReadTier};
-use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, openat2, statfs};
-use rustix::io::{ReadWriteFlags, preadv2};
 use shoal_proto::limits::CHUNK_BYTES_MIN;
 use shoal_proto::{ChunkHash, Manifest, ObjectHead, ObjectKey};
 
@@ -25,6 +20,7 @@ use super::catalog::{Catalog, decode_manifest};
 use super::database::MANIFESTS;
 use super::memory::CachedManifest;
 use super::object::{Hit, StoredObject};
+use super::page_cache::{read_cached, read_cached_file};
 use super::record::{Slot, has_own_file};
 use super::shared::StoreState;
 use super::table::ObjectLookup;
@@ -33,28 +29,6 @@ use crate::metrics::ResponseSource;
 
 /// Longest body that is read on the caller's thread, in bytes; this takes about 0.1 ms.
 const CACHED_READ_BYTES_MAX: u64 = CHUNK_BYTES_MIN as u64;
-/// The `f_type` of ext4, XFS and Btrfs. Others, such as NFS, may wait even to open a cached file.
-const LOCAL_FILE_SYSTEMS: [u32; 3] = [0xef53, 0x5846_5342, 0x9123_683e];
-
-/// Whether files in `dir` can be opened and read without waiting. Blocks.
-pub(super) fn supports_cached_reads(dir: &Path) -> bool {
-    statfs(dir).is_ok_and(|facts| LOCAL_FILE_SYSTEMS.contains(&(facts.f_type as u32)))
-}
-
-/// Reads the first `length` bytes of a file, if its path and all these bytes are cached. Needs Linux
-/// 5.12.
-fn read_cached_file(path: &Path, length: usize) -> Option<Vec<u8>> {
-    // Updating the access time could wait for the journal.
-    let flags = OFlags::RDONLY | OFlags::CLOEXEC | OFlags::NOFOLLOW | OFlags::NOATIME;
-    let file = openat2(CWD, path, flags, Mode::empty(), ResolveFlags::CACHED).ok()?;
-    read_cached(file, 0, length)
-}
-
-fn read_cached(file: impl AsFd, offset: u64, length: usize) -> Option<Vec<u8>> {
-    let mut buffer = vec![0; length];
-    let count = preadv2(file, &mut [IoSliceMut::new(&mut buffer)], offset, ReadWriteFlags::NOWAIT);
-    (count == Ok(length)).then_some(buffer)
-}
 
 impl Store {
     /// Like [`Store::hit`], for a body that may have to be read from a small file or the pack in the page

@@ -7,29 +7,29 @@
 //! DIR/store/bodies/<2 hex>/<16 hex>   larger bodies, one sparse file each
 //! ```
 //!
-//! | file | purpose |
-//! |---|---|
-//! | [`partial`], [`pass_through`] | an object being filled; passing it on if the disk refuses it |
-//! | [`object`], [`cached_read`] | an object in use by a reader; reads that need no waiting |
-//! | [`shared`], [`removal`], [`room`] | commits, removals, evictions |
-//! | [`table`], [`eviction`] | the stored objects in RAM, and the selection of victims |
-//! | [`miss_curve`] | estimates the misses of smaller and larger stores |
-//! | [`finish_queue`] | finishes small objects in batches |
-//! | [`file_ids`] | numbers the bodies |
-//! | [`bulky`] | objects that are too large for a second copy in a full cluster |
-//! | [`borrowed`] | small objects that are only in memory |
-//! | [`catalog`], [`bodies`], [`body`] | the data on disk |
-//! | [`pack`], [`free_blocks`] | the file that small bodies share, and its unused blocks |
-//! | [`database`], [`health`] | the catalog's RocksDB; recovery after a failed write |
-//! | [`memory`], [`slices`] | the memory cache; limits on what readers hold of it |
-//! | [`read_ahead`], [`sync_pace`], [`chunk_buffer`] | large bodies: reads in batches, syncs in the background, reused buffers |
-//! | [`pages`] | chunks in memory from which the kernel sends them without a copy |
-//! | [`budget`], [`sizing`] | the byte budget; its size on this machine |
-//! | [`absent`], [`pieces`], [`cut`] | missing chunks of an object; adding and evicting chunks |
-//! | [`record`], [`charge`] | the catalog's rows; the budget that an object needs |
-//! | [`protection`], [`damage`] | objects that must not be evicted; their damaged chunks |
-//! | [`recover`], [`scrub`] | opening the store; checking every file afterwards |
-//! | [`full_start`] | evicting files if the disk is too full to open the catalog |
+//! A module imports and calls only those that follow it in this table. The tidy test enforces that.
+//!
+//! | layer | modules | purpose |
+//! |---|---|---|
+//! | top | [`api`] | opening, lookups, closing |
+//! | | [`recover`], [`write_recovery`], [`scrub`], [`full_start`] | the start; recovery after a failed write; checking every file; a start on a full disk |
+//! | objects | [`protection`], [`bulky`] | objects that must not be evicted; those too large for a second copy |
+//! | | [`slices`], [`partial`], [`pieces`] | reads under memory pressure; an object being filled; adding missing chunks |
+//! | | [`borrowed`] | small objects that are only in memory |
+//! | | [`read_ahead`], [`chunk_read`], [`cached_read`] | reads in batches, one by one, and without waiting |
+//! | | [`damage`], [`object`] | damaged chunks; an object in use by a reader |
+//! | changes | [`finish_batch`], [`commit`], [`room`], [`removal`] | batches of small objects, commits, evictions, removals |
+//! | state | [`contents`], [`shared`], [`finish_queue`] | queries and hints; the state that all handles share |
+//! | | [`table`] | the stored objects in RAM, and the selection of victims |
+//! | storage | [`body`], [`pack`], [`bodies`], [`page_cache`] | a body in use; the file that small bodies share; the other files |
+//! | | [`catalog`], [`database`], [`health`] | records and manifests; their RocksDB; whether it accepts writes |
+//! | | [`memory`], [`pages`] | the memory cache; chunks that the kernel sends without a copy |
+//! | | [`buffers`], [`chunk_buffer`], [`budget`] | counted and reused buffers; the byte budget |
+//! | rules | [`miss_curve`], [`eviction`], [`cut`], [`expiry`] | the misses of other sizes; which entries, chunks and expired objects to evict |
+//! | | [`sizing`], [`config`], [`sync_pace`] | the limits on this machine; when a file is synced |
+//! | | [`record`], [`charge`] | the catalog's rows; the budget that an object needs |
+//! | | [`written`], [`absent`], [`free_blocks`] | sets of written chunks, missing chunks and free blocks |
+//! | | [`error`], [`file_ids`], [`locks`] | errors, the numbers of bodies, locks |
 //!
 //! Invariants:
 //! - A chunk is readable only after it was verified: by the caller before it is written, and by the
@@ -56,13 +56,16 @@ mod bodies;
 mod body;
 mod borrowed;
 mod budget;
+mod buffers;
 mod bulky;
 mod cached_read;
 mod catalog;
 mod charge;
 mod chunk_buffer;
+mod chunk_read;
 mod commit;
 mod config;
+mod contents;
 mod cut;
 mod damage;
 mod database;
@@ -70,6 +73,7 @@ mod error;
 pub mod eviction;
 mod expiry;
 mod file_ids;
+mod finish_batch;
 mod finish_queue;
 mod free_blocks;
 mod full_start;
@@ -79,9 +83,9 @@ mod memory;
 pub mod miss_curve;
 mod object;
 mod pack;
+mod page_cache;
 mod pages;
 mod partial;
-mod pass_through;
 mod pieces;
 mod protection;
 mod read_ahead;
@@ -103,18 +107,17 @@ mod tests;
 
 use shoal_base::{clock, metrics, tasks};
 
-pub use api::{LIST_MAX, Usage};
+pub use buffers::HELD_BYTES_MIN;
 pub use chunk_buffer::ChunkBuffer;
 pub use config::{OBJECT_BYTES, OBJECTS_MAX, OBJECTS_MIN, StoreConfig};
+pub use contents::{LIST_MAX, Usage};
 pub use cut::CUT_FROM_BYTES;
 pub use error::{Full, Result, StoreError};
 pub use object::{Hit, StoredObject};
-pub use partial::{ChunkWrite, PartialObject};
-pub use pass_through::ReadPosition;
+pub use partial::{ChunkWrite, PartialObject, ReadPosition};
 pub use room::Priority;
 pub use shared::Store;
 pub use sizing::{BUDGET_BYTES_MIN, Sizing};
-pub use slices::HELD_BYTES_MIN;
 pub use slices::Slices;
 pub use table::UseObserver;
 

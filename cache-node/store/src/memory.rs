@@ -17,9 +17,9 @@ use prometheus::IntGauge;
 use shoal_kernel::Pages;
 use shoal_proto::{Header, Manifest, ObjectHead, ObjectId, ObjectKey};
 
+use super::buffers::Buffers;
 use super::eviction::Policy;
 use super::pages::Pager;
-use super::slices::Buffers;
 use super::{FileId, lock, read, write};
 
 /// Overhead of an entry besides its data, in bytes: map, queue and allocation.

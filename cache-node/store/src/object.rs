@@ -1,7 +1,6 @@
 //! A stored object in use by a reader.
 //!
-//! Invariants: a reader can finish, whatever happens to the object in the store. Data from disk is
-//! verified against the manifest before it is returned; [`super::damage`] handles damaged chunks.
+//! Invariant: a reader can finish, whatever happens to the object in the store.
 
 use std::any::Any;
 use std::ops::Range;
@@ -13,7 +12,6 @@ use shoal_proto::{Manifest, ManifestId, ObjectHead, ObjectId};
 
 use super::absent::Absent;
 use super::body::Body;
-use super::error::{Result, StoreError};
 use super::memory::CachedManifest;
 use super::pages::group;
 use super::shared::StoreState;
@@ -90,16 +88,9 @@ impl StoredObject {
         self.borrowed.is_some()
     }
 
-    /// Reads all chunks of a small object.
-    ///
-    /// # Errors
-    /// As [`StoredObject::read_chunk`].
-    pub async fn read_all_chunks(&self) -> Result<Vec<Bytes>> {
-        let mut chunks = Vec::new();
-        for index in 0..self.manifest().chunk_count() {
-            chunks.push(self.read_chunk(index).await?.0);
-        }
-        Ok(chunks)
+    /// Whether readers should use [`StoredObject::read_slice`].
+    pub fn is_memory_short(&self) -> bool {
+        !self.is_borrowed() && self.shared.is_memory_short()
     }
 
     /// Whether all chunks are present.
@@ -143,38 +134,6 @@ impl StoredObject {
         } else {
             ResponseSource::Disk
         }
-    }
-
-    /// Reads and verifies a chunk, and returns its source. Chunks in memory are returned without
-    /// waiting.
-    ///
-    /// # Errors
-    /// [`StoreError::NoChunk`] if the chunk is missing; [`StoreError::Corrupt`] if it is damaged,
-    /// in which case the object was dropped, unless it is protected.
-    pub async fn read_chunk(&self, index: u32) -> Result<(Bytes, ResponseSource)> {
-        let manifest = &self.described.manifest;
-        let Some(hash) = manifest.hash(index).filter(|_| self.has_chunk(index)) else {
-            return Err(StoreError::NoChunk { key: manifest.head().key, chunk: index });
-        };
-        if let Some(chunk) = self.borrowed.as_ref().and_then(|all| all.get(index as usize)) {
-            return Ok((chunk.clone(), ResponseSource::Memory));
-        }
-        if let Some(cached) = self.read_cached_chunk(index, hash) {
-            return Ok(cached);
-        }
-        let object = self.clone();
-        let read = move |_: &Arc<StoreState>| {
-            let manifest = &object.described.manifest;
-            let key = manifest.head().key;
-            let length = manifest.chunk_length(index);
-            object.body.read(index, object.offset(index), length, hash).map_err(|fault| {
-                fault.into_error(|reason| {
-                    object.note_damage(index, &reason);
-                    StoreError::Corrupt { key, chunk: index, reason }
-                })
-            })
-        };
-        Ok((self.shared.run("store-read", read).await?, ResponseSource::Disk))
     }
 
     /// Returns a chunk in memory from which the kernel can send it; `None` if it is not in memory,

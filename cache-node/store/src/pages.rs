@@ -14,7 +14,7 @@ use bytes::Bytes;
 use shoal_kernel::{HUGE_PAGE_BYTES, Pages};
 use tokio::sync::Semaphore;
 
-use super::slices::Buffers;
+use super::buffers::Buffers;
 
 /// Most groups; Linux allows a process 65,530 mappings.
 const GROUPS_MAX: usize = 32_768;

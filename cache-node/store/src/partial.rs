@@ -7,6 +7,7 @@
 //! and bodies that are too small for a file.
 
 mod file;
+mod pass_through;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,13 +20,15 @@ use tokio::sync::OwnedSemaphorePermit;
 
 pub use self::file::ChunkWrite;
 use self::file::FileTurns;
+use self::pass_through::PassThrough;
+pub use self::pass_through::ReadPosition;
 use super::body::{Body, Reclaim};
 use super::budget::Reservation;
 use super::chunk_buffer::ChunkBuffer;
 use super::error::{Full, Result, StoreError};
+use super::finish_queue::DiskSpace;
 use super::memory::{CachedManifest, copy_header_values};
 use super::object::StoredObject;
-use super::pass_through::PassThrough;
 use super::record::{BodyLocation, BodyRow, has_own_file};
 use super::shared::{PARTIALS_MAX, StoreState};
 use super::written::WrittenChunks;
@@ -70,13 +73,6 @@ enum FileState {
     Growing,
     /// Space was allocated in advance.
     Preallocated,
-}
-
-/// What the caller knows about the free space for an object.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum DiskSpace {
-    Unknown,
-    Sufficient,
 }
 
 impl Store {
@@ -334,11 +330,12 @@ impl PartialObject {
     }
 
     async fn finish_once(self: &Arc<Self>, length: u64) -> Result<Arc<StoredObject>> {
-        if self.may_finish_late.load(Ordering::Relaxed)
-            && !has_own_file(length)
-            && let Some(finished) = self.shared.finish_in_batch(Arc::clone(self), length).await
-        {
-            return finished;
+        if self.may_finish_late.load(Ordering::Relaxed) && !has_own_file(length) {
+            let partial = Arc::clone(self);
+            let finish = move |space: DiskSpace| partial.finish_blocking(length, space);
+            if let Some(finished) = self.shared.finish_in_batch(length, finish).await {
+                return finished;
+            }
         }
         let partial = Arc::clone(self);
         let finish = move |_: &Arc<StoreState>| partial.finish_blocking(length, DiskSpace::Unknown);
@@ -379,11 +376,7 @@ impl PartialObject {
         })
     }
 
-    pub(super) fn finish_blocking(
-        &self,
-        length: u64,
-        space: DiskSpace,
-    ) -> Result<Arc<StoredObject>> {
+    fn finish_blocking(&self, length: u64, space: DiskSpace) -> Result<Arc<StoredObject>> {
         self.commit(length, space).map_err(|error| error.while_writing(&self.shared.dir, length))
     }
 

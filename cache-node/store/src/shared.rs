@@ -3,7 +3,7 @@
 //! Invariants: catalog and table change together while `commit_turn` is held. The table's own lock
 //! is never held during disk work, so lookups never wait for the disk.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, RwLock, Weak};
@@ -13,7 +13,7 @@ use tokio::sync::{Semaphore, broadcast, watch};
 
 use super::body::{Body, Disk};
 use super::budget::Budget;
-use super::bulky::BulkyHistory;
+use super::buffers::HELD_BYTES_MIN;
 use super::error::{Full, Result, StoreError};
 use super::file_ids::{FileId, FileIds};
 use super::finish_queue::FinishQueue;
@@ -29,6 +29,17 @@ pub(super) const PARTIALS_MAX: usize = 2048;
 
 /// The damaged chunks of protected objects, by key and file. No set is empty.
 pub(super) type DamagedChunks = Mutex<BTreeMap<(ObjectKey, FileId), BTreeSet<u32>>>;
+
+/// Recent reads and fills of bulky objects.
+#[derive(Debug, Default)]
+pub(super) struct BulkyHistory {
+    pub(super) reads: HashMap<ObjectKey, u8>,
+    /// The objects that are stored at their next read.
+    pub(super) kept: HashSet<ObjectKey>,
+    /// The value of [`Store::written_bytes`] at which the read counts are reset.
+    pub(super) reads_expire_at_bytes: u64,
+    pub(super) declines_left: u32,
+}
 
 /// The local store.
 #[derive(Debug)]
@@ -75,8 +86,15 @@ impl StoreState {
     /// hold, so that they never force a reader to use slices.
     pub(super) fn has_spare_memory(&self) -> bool {
         let memory = &self.disk.memory;
-        let spare_bytes = memory.limit().max(super::HELD_BYTES_MIN) / 4;
+        let spare_bytes = memory.limit().max(HELD_BYTES_MIN) / 4;
         self.disk.bodies.buffers.bytes() < memory.bytes().saturating_add(spare_bytes)
+    }
+
+    /// Whether readers hold so much memory that they should read slices.
+    pub(super) fn is_memory_short(&self) -> bool {
+        let memory = &self.disk.memory;
+        let held_max = memory.limit().max(HELD_BYTES_MIN);
+        self.disk.bodies.buffers.bytes() > memory.bytes().saturating_add(held_max)
     }
 
     pub(super) fn commit_turn(&self) -> Turn<'_> {

@@ -2,12 +2,10 @@
 //! has received it, and there may be thousands of such clients. If chunks in memory exceed a limit,
 //! readers get one slice of a chunk at a time.
 //!
-//! Invariants: every buffer with a chunk is counted until its last reference is dropped. Slices are
-//! verified like chunks: the hashes of all slices are computed from the verified chunk, and checked
-//! when a slice is read later.
+//! Invariant: slices are verified like chunks. The hashes of all slices are computed from the verified
+//! chunk, and checked when a slice is read later.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use shoal_proto::ChunkHash;
@@ -21,65 +19,6 @@ use crate::tasks;
 
 /// Size of a slice in bytes.
 pub(super) const SLICE_BYTES: usize = 64 * 1024;
-/// Readers may hold at least this many bytes of chunks before slices are used; more if the memory
-/// cache is larger.
-pub const HELD_BYTES_MIN: u64 = 32 * 1024 * 1024;
-
-/// Counts the bytes of chunks in memory.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Buffers(Arc<AtomicU64>);
-
-/// Keeps bytes counted in [`Buffers`] until it is dropped.
-#[derive(Debug)]
-pub(super) struct CountedBytes {
-    bytes: u64,
-    buffers: Buffers,
-}
-
-impl Drop for CountedBytes {
-    fn drop(&mut self) {
-        self.buffers.0.fetch_sub(self.bytes, Ordering::Relaxed);
-    }
-}
-
-/// A buffer that is counted while it exists.
-struct CountedBuffer<T> {
-    data: T,
-    _loan: CountedBytes,
-}
-
-impl<T: AsRef<[u8]>> AsRef<[u8]> for CountedBuffer<T> {
-    fn as_ref(&self) -> &[u8] {
-        self.data.as_ref()
-    }
-}
-
-impl Buffers {
-    /// Counts the buffer of a chunk.
-    pub(super) fn count(&self, data: impl AsRef<[u8]> + Send + 'static) -> Bytes {
-        let _loan = self.count_bytes(data.as_ref().len() as u64);
-        Bytes::from_owner(CountedBuffer { data, _loan })
-    }
-
-    /// Counts `bytes` until the result is dropped.
-    pub(super) fn count_bytes(&self, bytes: u64) -> CountedBytes {
-        self.0.fetch_add(bytes, Ordering::Relaxed);
-        CountedBytes { bytes, buffers: self.clone() }
-    }
-
-    pub(super) fn bytes(&self) -> u64 {
-        self.0.load(Ordering::Relaxed)
-    }
-}
-
-impl StoreState {
-    /// Whether readers hold so much memory that they should read slices.
-    pub(super) fn is_memory_short(&self) -> bool {
-        let memory = &self.disk.memory;
-        let held_max = memory.limit().max(HELD_BYTES_MIN);
-        self.disk.bodies.buffers.bytes() > memory.bytes().saturating_add(held_max)
-    }
-}
 
 /// A reader's state while it reads a chunk in slices.
 #[derive(Debug, Default)]
@@ -145,11 +84,6 @@ impl Slices {
 }
 
 impl StoredObject {
-    /// Whether readers should use [`StoredObject::read_slice`].
-    pub fn is_memory_short(&self) -> bool {
-        !self.is_borrowed() && self.shared.is_memory_short()
-    }
-
     /// Returns the data of chunk `index` after `from`: all of it, or one slice if memory is short.
     ///
     /// # Errors

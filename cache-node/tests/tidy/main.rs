@@ -17,6 +17,7 @@ mod probes;
 mod settings;
 mod site_keys;
 mod source;
+mod store_layers;
 mod tree;
 
 use tree::Tree;
@@ -73,4 +74,9 @@ fn hostile_input_is_tested() {
 #[test]
 fn the_read_path_keeps_its_layers() {
     assert_no_problems(&fetch_layers::check_layers(&Tree::read()));
+}
+
+#[test]
+fn the_store_keeps_its_layers() {
+    assert_no_problems(&store_layers::check_layers(&Tree::read()));
 }
