@@ -12,6 +12,9 @@ use super::{ClusterReport, MemberReport};
 
 /// Smallest clock skew that is reported, in milliseconds.
 const SKEW_MS_MIN: u64 = 5_000;
+/// From these shares on, a store has reached a limit. The alert `ShoalStoreObjectLimit` uses the same.
+const FULL_OBJECTS_PERCENT: u64 = 99;
+const FULL_BUDGET_PERCENT: u64 = 90;
 /// Most findings about sites, and about each kind of certificate problem.
 const FINDINGS_PER_KIND_MAX: usize = 20;
 
@@ -66,7 +69,21 @@ fn judge_nodes(report: &ClusterReport) -> Vec<HealthFinding> {
             "start the members that are down, or check the cluster port and the certificates",
         )
     });
-    [cut_off, stalled, caching].into_iter().flatten().collect()
+    let state = "at the limit of store.objects, with part of store.budget unused";
+    let limited = find(Info, "object_limit", state, is_limited_by_objects).map(|it| {
+        it.with_remedy("raise store.objects, or the memory limit from which its default follows")
+    });
+    [cut_off, stalled, caching, limited].into_iter().flatten().collect()
+}
+
+fn is_limited_by_objects(member: &MemberReport) -> bool {
+    let figures = &member.figures;
+    let percent =
+        |used: Option<u64>, limit: Option<u64>| used?.saturating_mul(100).checked_div(limit?);
+    percent(figures.cached_objects, figures.objects_max)
+        .is_some_and(|it| it >= FULL_OBJECTS_PERCENT)
+        && percent(figures.cached_bytes, figures.budget_bytes)
+            .is_some_and(|it| it < FULL_BUDGET_PERCENT)
 }
 
 fn judge_disk(member: &MemberReport) -> Option<HealthFinding> {
@@ -155,6 +172,20 @@ mod tests {
         let health = judge(|report| report.leader = None);
         assert_eq!(health.level, Critical);
         assert_eq!(health.summary, "no quorum: 1 of 1 voters answer, but have no leader");
+    }
+
+    #[test]
+    fn the_object_limit_is_reported_only_while_it_leaves_the_budget_unused() {
+        for (objects, bytes, is_reported) in
+            [(4080, 1 << 29, true), (4000, 1 << 29, false), (4096, 1 << 30, false)]
+        {
+            let health = judge(|report| {
+                let figures = &mut report.members[2].figures;
+                figures.cached_objects = Some(objects);
+                figures.cached_bytes = Some(bytes);
+            });
+            assert_eq!(list_codes(&health) == ["object_limit"], is_reported, "{objects} objects");
+        }
     }
 
     #[test]

@@ -301,6 +301,7 @@ pub(crate) mod tests {
             cached_bytes: Some(3 << 20),
             cached_objects: Some(7),
             budget_bytes: Some(1 << 30),
+            objects_max: Some(4096),
             hits: Some(Hits { memory: 5, disk: 4, peer: 3, origin: 2, pass: 1 }),
             own_responses: None,
             response_bytes: Some(1000),

@@ -212,7 +212,7 @@ pub struct MemberStatus {
     pub version: String,
 }
 
-/// A node's figures since its start; the first three are current values. All are null in the report of a
+/// A node's figures since its start; the first four are current values. All are null in the report of a
 /// cluster if the member has none, or did not answer.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Figures {
@@ -222,6 +222,8 @@ pub struct Figures {
     pub cached_objects: Option<u64>,
     /// Size limit of the store in bytes.
     pub budget_bytes: Option<u64>,
+    /// Most objects that the store holds.
+    pub objects_max: Option<u64>,
     /// Answered requests by source.
     pub hits: Option<Hits>,
     /// Responses that the node generated for its current sites, which `hits` omits: refusals, errors,

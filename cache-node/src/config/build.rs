@@ -398,9 +398,10 @@ impl SettingsReader<'_> {
         let pin_percent = self.value("store.pin_percent", "0 to 90", count(0..=90));
         let most_bytes = budget_bytes.unwrap_or(u64::MAX);
         let mut memory_bytes = memory.unwrap_or(most_bytes);
-        // The default for memory shrinks to fit a small budget.
+        // The default for memory grows with the machine, and shrinks to fit a small budget.
         if !self.is_set("store.memory") {
-            memory_bytes = memory_bytes.min(most_bytes);
+            memory_bytes =
+                memory::grow_store_bytes(memory_bytes, limit_bytes, disk_nodes).min(most_bytes);
         }
         let least = format_size(MEMORY_BYTES_MIN);
         if most_bytes < BUDGET_BYTES_MIN {

@@ -156,10 +156,10 @@ keys! {
     /// Evict while less of the disk is free, 0 to 50; the store still keeps 1 % of the disk
     "store.keep_free_percent", "store-keep-free-percent", "SHOAL_STORE_KEEP_FREE_PERCENT",
         "PERCENT", "0";
-    /// Maximum bytes of bodies in memory, 1MiB to store.budget; by default at most 1/8 of the memory
+    /// Maximum bytes of bodies in memory, 1MiB to store.budget; by default 1/32 to 1/8 of the memory
     /// limit
     "store.memory", "store-memory", "SHOAL_STORE_MEMORY", "SIZE", "192MiB";
-    /// Maximum objects stored, 4096 to 67108864, each using up to 640 bytes of memory; by default
+    /// Maximum objects stored, 4096 to 67108864, each using 128 bytes of memory; by default
     /// derived from the budget and the memory limit
     "store.objects", "store-objects", "SHOAL_STORE_OBJECTS", "COUNT", "";
     /// Share of the store that pinned content may take, 0 to 90

@@ -13,6 +13,9 @@ const NODE_BYTES: u64 = 128 * MIB;
 const INDEX_BYTES: u64 = 256 * MIB;
 /// By default, `store.memory` takes at most the limit divided by this number.
 pub(super) const STORE_PART: u64 = 8;
+/// On a large machine, the default of `store.memory` grows to the limit divided by this number. The
+/// page cache uses most of the rest.
+const GROWN_STORE_PART: u64 = 32;
 /// By default, `edge.buffer_memory` takes at most the limit divided by this number.
 pub(super) const BUFFER_PART: u64 = 16;
 
@@ -26,6 +29,12 @@ pub(crate) fn cache_limit_bytes(limit_bytes: u64, role: ConfiguredRole) -> u64 {
 /// The largest default of a size that may take this `part` of the limit.
 pub(super) fn share_bytes(limit_bytes: Option<u64>, part: u64) -> u64 {
     limit_bytes.map_or(u64::MAX, |limit| (limit / part / MIB).max(1) * MIB)
+}
+
+/// The default of `store.memory`, if that is at least `least_bytes` and `nodes` share the machine.
+pub(super) fn grow_store_bytes(least_bytes: u64, limit_bytes: Option<u64>, nodes: u32) -> u64 {
+    let node_bytes = limit_bytes.unwrap_or(0) / u64::from(nodes.max(1));
+    least_bytes.max(node_bytes / GROWN_STORE_PART / MIB * MIB)
 }
 
 /// Warns if the member may need more than `limit_bytes`.
@@ -59,4 +68,18 @@ pub(super) fn check_fit(config: &Config, limit_bytes: u64) -> Option<String> {
             parts.join(", ")
         )
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn memory_cache_grows_with_a_nodes_share_of_the_machine() {
+        for (limit_bytes, nodes, mib) in
+            [(None, 1, 192), (Some(4 << 30), 1, 192), (Some(64 << 30), 4, 512)]
+        {
+            assert_eq!(grow_store_bytes(192 * MIB, limit_bytes, nodes), mib * MIB);
+        }
+    }
 }

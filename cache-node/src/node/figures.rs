@@ -55,6 +55,7 @@ impl NodeCounters {
             cached_bytes: Some(usage.bytes),
             cached_objects: Some(usage.objects as u64),
             budget_bytes: Some(usage.budget_bytes),
+            objects_max: Some(usage.objects_max as u64),
             hits: Some(Hits::from_counters(&edge.requests)),
             own_responses: Some(sites.count_own_responses()),
             response_bytes: Some(sent.iter().sum()),

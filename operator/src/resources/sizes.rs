@@ -28,13 +28,13 @@ const STORE_BYTES_MIN: u64 = 16 * MIB;
 /// A member's memory use at startup, without bodies.
 const START_BYTES: u64 = 256 * MIB;
 /// Memory per object. This and the following figures come from "Sizes" in `docs/operations.md`.
-const OBJECT_BYTES: u64 = 640;
+const OBJECT_BYTES: u64 = 128;
 /// By default, a node has room for one object per this many bytes of its store, and for at least
 /// [`OBJECTS_MIN`].
-const MEAN_OBJECT_BYTES: u64 = 32 << 10;
+const MEAN_OBJECT_BYTES: u64 = 8 << 10;
 const OBJECTS_MIN: u64 = 1 << 20;
-/// If the default exceeds [`OBJECTS_MIN`], objects may use at most a quarter of a node's memory.
-const OBJECTS_MEMORY_DIVISOR: u64 = 4;
+/// If the default exceeds [`OBJECTS_MIN`], objects may use at most a third of a node's memory.
+const OBJECTS_MEMORY_DIVISOR: u64 = 3;
 /// The memory for a response to a slow client, and the default connection limit.
 const CONNECTION_BYTES: u64 = 64 << 10;
 const CONNECTIONS: u64 = 8_192;

@@ -117,16 +117,16 @@ fn memory_limit_grows_with_the_nodes_own_limits() {
         spec.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
         sizes::MemoryNeed::for_node(&cluster(json!({})), &pool(spec)).peak_bytes >> 20
     };
-    // Bodies twice, a million objects, 8,192 slow clients, 384 MiB, and the buffers.
-    assert_eq!(limit_mib(json!({})), 256 + 256 + 640 + 512 + 384 + 64);
-    assert_eq!(limit_mib(json!({ "memory": "1Gi" })), 1_024 + 1_024 + 640 + 512 + 384 + 64);
+    // Bodies twice, the objects of 9 GiB thrice, 8,192 slow clients, 384 MiB, and the buffers.
+    assert_eq!(limit_mib(json!({})), 256 + 256 + 432 + 512 + 384 + 64);
+    assert_eq!(limit_mib(json!({ "memory": "1Gi" })), 1_024 + 1_024 + 432 + 512 + 384 + 64);
     let few = json!({ "config": { "store.objects": 16_384, "edge.connections_max": 1_024 } });
-    assert_eq!(limit_mib(few), 256 + 256 + 10 + 64 + 384 + 64);
+    assert_eq!(limit_mib(few), 256 + 256 + 2 + 64 + 384 + 64);
     for (size, mib) in [("1GiB", 1_024), ("2048KiB", 2), ("0B", 0)] {
-        assert_eq!(limit_mib(json!({ "config": { "edge.buffer_memory": size } })), 2_048 + mib);
+        assert_eq!(limit_mib(json!({ "config": { "edge.buffer_memory": size } })), 1_840 + mib);
     }
-    // A node stores no more objects than fit into a quarter of its limit.
+    // A node stores no more objects than fit into a third of its limit.
     let large = limit_mib(json!({ "storage": { "size": "1Ti" } }));
-    let objects_mib = ((1_u64 << 40) / 10 * 9 / 32_768 * 640) >> 20;
-    assert!(large / 4 >= objects_mib, "{large} MiB");
+    let objects_mib = ((1_u64 << 40) / 10 * 9 / 8_192 * 128) >> 20;
+    assert!(large / 3 >= objects_mib, "{large} MiB");
 }
