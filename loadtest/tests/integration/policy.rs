@@ -57,6 +57,7 @@ async fn bad_input_is_named_with_a_remedy() {
             1,
             "line 2 is \"2;10\"; write `id,size`",
         ),
+        ("--workload news --capacity 1%".to_owned(), 64, "give a size of 1MiB to 64GiB"),
         ("--trace /nowhere/trace --capacity 1".to_owned(), 1, "--trace /nowhere/trace"),
         (format!("--trace {} --capacity 0%", path.display()), 64, "above 0% and up to 100%"),
         (format!("--trace {}", path.display()), 64, "--capacity"),

@@ -7,7 +7,7 @@ use std::collections::{HashMap, HashSet};
 use schemars::JsonSchema;
 use serde::Serialize;
 use shoal_load::workload::trace::TraceRequest;
-use shoal_node::store::eviction::S3Fifo;
+use shoal_node::store::eviction::Policy;
 
 /// Summary statistics of a trace.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, JsonSchema)]
@@ -80,26 +80,67 @@ pub fn summarize(trace: &[TraceRequest]) -> TraceShape {
     }
 }
 
-/// Replays a trace through a cache of `capacity_bytes`.
-pub fn replay(trace: &[TraceRequest], shape: &TraceShape, capacity_bytes: u64) -> PolicyMisses {
-    let mut cache = S3Fifo::new(capacity_bytes);
-    let (mut misses, mut missed_bytes, mut evicted, mut too_large) = (0, 0_u64, 0, 0);
-    for &TraceRequest { object, bytes } in trace {
-        if cache.contains(&object) {
-            cache.on_use(&object);
-            continue;
-        }
-        misses += 1;
-        missed_bytes = missed_bytes.saturating_add(bytes);
-        if bytes > capacity_bytes {
-            too_large += 1;
-            continue;
-        }
-        while cache.bytes() > capacity_bytes - bytes && cache.victim(|_| false).is_some() {
-            evicted += 1;
-        }
-        cache.on_insert(object, bytes);
+/// A cache that is replayed.
+pub(super) trait ReplayedCache {
+    /// Counts a use; false if the object is not cached.
+    fn use_object(&mut self, object: u32) -> bool;
+    /// Evicts an object if the cache holds more than `bytes`.
+    fn evict_above(&mut self, bytes: u64) -> bool;
+    fn insert(&mut self, request: TraceRequest);
+}
+
+impl ReplayedCache for Policy<u32> {
+    fn use_object(&mut self, object: u32) -> bool {
+        self.on_use(&object);
+        self.contains(&object)
     }
+
+    fn evict_above(&mut self, bytes: u64) -> bool {
+        self.bytes() > bytes && self.victim(|_| false).is_some()
+    }
+
+    fn insert(&mut self, request: TraceRequest) {
+        self.on_insert(request.object, request.bytes);
+    }
+}
+
+/// What a replay has counted.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct ReplayCounts {
+    pub(super) misses: u64,
+    pub(super) missed_bytes: u64,
+    evicted: u64,
+    too_large: u64,
+}
+
+pub(super) fn count_misses(
+    cache: &mut dyn ReplayedCache,
+    trace: &[TraceRequest],
+    capacity_bytes: u64,
+) -> ReplayCounts {
+    let mut counts = ReplayCounts::default();
+    for &request in trace {
+        if cache.use_object(request.object) {
+            continue;
+        }
+        counts.misses += 1;
+        counts.missed_bytes = counts.missed_bytes.saturating_add(request.bytes);
+        if request.bytes > capacity_bytes {
+            counts.too_large += 1;
+            continue;
+        }
+        while cache.evict_above(capacity_bytes - request.bytes) {
+            counts.evicted += 1;
+        }
+        cache.insert(request);
+    }
+    counts
+}
+
+/// Replays a trace through the nodes' policy, in a cache of `capacity_bytes`.
+pub fn replay(trace: &[TraceRequest], shape: &TraceShape, capacity_bytes: u64) -> PolicyMisses {
+    let ReplayCounts { misses, missed_bytes, evicted, too_large } =
+        count_misses(&mut Policy::<u32>::default(), trace, capacity_bytes);
     PolicyMisses {
         capacity_bytes,
         capacity_pct: share_pct(capacity_bytes, shape.unique_bytes),

@@ -1,6 +1,6 @@
 //! The flags and the human-readable report of `policy`.
 
-use std::{path::PathBuf, str::FromStr};
+use std::{ops::RangeInclusive, path::PathBuf, str::FromStr};
 
 use clap::Args;
 use schemars::JsonSchema;
@@ -14,11 +14,13 @@ use shoal_load::units::{parse_size, show_bytes, show_count, show_number};
 use shoal_load::workload::trace::FieldName;
 use tokio_util::sync::CancellationToken;
 
-use super::{PolicyResults, replay::PolicyMisses};
+use super::{PolicyResults, replay::PolicyMisses, workloads::PolicyWorkload};
 use crate::runner::{BenchOutcome, BenchReport, Benchmark, bar, to_json_rows};
 
 /// Maximum capacities in one run.
 const CAPACITIES_MAX: usize = 64;
+/// The capacities for which a workload is generated. The largest needs 30 million requests in memory.
+const WORKLOAD_BYTES: RangeInclusive<u64> = (1 << 20)..=(64 << 30);
 
 /// Flags of `policy`.
 #[derive(Clone, Debug, Args, Serialize, JsonSchema)]
@@ -28,8 +30,17 @@ logs of web servers are traces too. `#` begins a comment, and gzip is unpacked. 
 and the nodes' own eviction code makes room for it; an object larger than the cache is not stored.")]
 pub struct PolicyScenario {
     /// The trace, as a file or a folder; `-` reads standard input.
-    #[arg(long, value_name = "FILE")]
-    pub trace: PathBuf,
+    #[arg(long, value_name = "FILE", required_unless_present = "workload")]
+    pub trace: Option<PathBuf>,
+    /// Generate the requests instead, for a cache of the first --capacity. Implies --compare.
+    #[arg(long, value_name = "NAME", conflicts_with = "trace")]
+    pub workload: Option<PolicyWorkload>,
+    /// The seed of --workload.
+    #[arg(long, value_name = "NUMBER", default_value_t = 1)]
+    pub seed: u64,
+    /// Also replay LRU, and the policy without its adaptation.
+    #[arg(long)]
+    pub compare: bool,
     /// The name of a field in a JSON or CSV log, such as bytes=response.size; may be repeated.
     #[arg(long = "field", value_name = "FIELD=NAME")]
     #[serde(skip)]
@@ -89,6 +100,15 @@ impl Benchmark for PolicyScenario {
          evicted,too_large";
 
     fn check(&mut self) -> Result<(), UsageError> {
+        if self.workload.is_some()
+            && let Some(first) = self.capacity.first()
+            && !WORKLOAD_BYTES.contains(&first.to_bytes(0))
+        {
+            return Err(UsageError::new(format!(
+                "--capacity: the first value is {}; with --workload, give a size of 1MiB to 64GiB",
+                serde_json::json!(first)
+            )));
+        }
         match self.capacity.len() {
             1..=CAPACITIES_MAX => Ok(()),
             count => Err(UsageError::new(format!(
@@ -111,7 +131,7 @@ impl Benchmark for PolicyScenario {
     }
 
     fn sheet(report: &BenchReport<Self, PolicyResults>) -> Sheet<'_> {
-        let PolicyResults { trace, policy, shape, capacities } = &report.found;
+        let PolicyResults { trace, policy, shape, capacities, comparisons } = &report.found;
         let setting = format!(
             "{policy} on {trace}: {} requests, {} objects ({} requested once), {} in all, {} unique",
             show_count(shape.requests),
@@ -133,6 +153,12 @@ impl Benchmark for PolicyScenario {
              object misses: object_miss_pct | byte misses: byte_miss_pct | evicted | \
              too large: too_large";
         sheet.sections.push(ReportSection::from_rows("Capacities", columns, capacities));
+        if !comparisons.is_empty() {
+            let title = "Misses relative to LRU, after any warm-up";
+            let columns =
+                "policy | capacity: capacity_bytes | requests: request_ratio | bytes: byte_ratio";
+            sheet.sections.push(ReportSection::from_rows(title, columns, comparisons));
+        }
         sheet
     }
 

@@ -8,7 +8,7 @@ mod client;
 mod cluster;
 pub mod events;
 pub mod flags;
-mod patterns;
+pub(crate) mod patterns;
 mod plan;
 pub mod results;
 mod sharded;

@@ -33,10 +33,10 @@ const LEAVING_SHARE: f64 = 0.1;
 
 /// One request of a benchmark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct OffloadRequest {
-    pub(super) object: usize,
+pub(crate) struct OffloadRequest {
+    pub(crate) object: usize,
     /// The size of the whole object.
-    pub(super) bytes: u64,
+    pub(crate) bytes: u64,
     /// Where the requested range of a film starts.
     pub(super) range_start: Option<u64>,
 }
@@ -64,18 +64,18 @@ impl OffloadRequest {
 }
 
 /// The requests of the warm-up, and the measured ones.
-pub(super) type RequestPhases = (Vec<OffloadRequest>, Vec<OffloadRequest>);
+pub(crate) type RequestPhases = (Vec<OffloadRequest>, Vec<OffloadRequest>);
 
 /// Draws the requests of the patterns.
-pub(super) struct PatternGenerator {
-    pub(super) seed: u64,
-    pub(super) disk_bytes: u64,
+pub(crate) struct PatternGenerator {
+    pub(crate) seed: u64,
+    pub(crate) disk_bytes: u64,
     /// The number of measured requests, instead of the pattern's own.
-    pub(super) requests: Option<usize>,
+    pub(crate) requests: Option<usize>,
 }
 
 impl PatternGenerator {
-    pub(super) fn draw_steady(&self) -> RequestPhases {
+    pub(crate) fn draw_steady(&self) -> RequestPhases {
         let capacity = self.count_fitting(WEB_MEAN_BYTES);
         let mut visits = self.visit_catalogue(0);
         let warm_up = visits.by_ref().take(4 * capacity).collect();
@@ -83,7 +83,7 @@ impl PatternGenerator {
     }
 
     /// Measures the visitors' requests after a crawler has read more than the disks hold.
-    pub(super) fn draw_crawler(&self) -> RequestPhases {
+    pub(crate) fn draw_crawler(&self) -> RequestPhases {
         let capacity = self.count_fitting(WEB_MEAN_BYTES);
         let mut visits = self.visit_catalogue(0);
         let crawled = (CATALOGUE_DISKS * capacity..).take(capacity * 5 / 4);
@@ -94,7 +94,7 @@ impl PatternGenerator {
 
     /// An item's age at a read is distributed exponentially. Its mean is the time in which new items
     /// fill a quarter of the disk.
-    pub(super) fn draw_news(&self) -> RequestPhases {
+    pub(crate) fn draw_news(&self) -> RequestPhases {
         let capacity = self.count_fitting(WEB_MEAN_BYTES);
         let mut rng = Xoshiro256::new(self.seed, 0);
         let mut reads = (0_usize..).map(|number| {
@@ -108,7 +108,7 @@ impl PatternGenerator {
 
     /// Visitors move to another catalogue. The measurement begins when they have requested as much
     /// of it as the disks hold.
-    pub(super) fn draw_shift(&self) -> RequestPhases {
+    pub(crate) fn draw_shift(&self) -> RequestPhases {
         let capacity = self.count_fitting(WEB_MEAN_BYTES);
         let mut warm_up: Vec<_> = self.visit_catalogue(0).take(4 * capacity).collect();
         let mut visits = self.visit_catalogue(1);
