@@ -17,8 +17,10 @@ fn embed_build_info() {
     println!("cargo::rerun-if-env-changed=SHOAL_COMMIT");
     let profile = variable("PROFILE").unwrap_or_default();
     let commit = variable("SHOAL_COMMIT").or_else(|| {
-        let head =
-            git(&["rev-parse", "--git-path", "logs/HEAD"]).filter(|_| profile == "release")?;
+        let head = git(&["rev-parse", "--git-path", "logs/HEAD"])?;
+        if profile != "release" {
+            return None;
+        }
         println!("cargo::rerun-if-changed={head}");
         git(&["rev-parse", "--short=12", "HEAD"])
     });
@@ -33,6 +35,9 @@ fn variable(name: &str) -> Option<String> {
 
 fn git(arguments: &[&str]) -> Option<String> {
     let done = Command::new("git").args(arguments).output().ok()?;
-    let text = String::from_utf8(done.stdout).ok().filter(|_| done.status.success())?;
+    let text = String::from_utf8(done.stdout).ok()?;
+    if !done.status.success() {
+        return None;
+    }
     Some(text.trim().to_owned()).filter(|text| !text.is_empty())
 }

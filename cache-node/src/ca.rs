@@ -71,7 +71,8 @@ impl CertificateAuthority {
     /// When its files cannot be read or written, or do not belong together.
     pub fn open(folder: &Path, subject: &str) -> Result<Self, CaError> {
         let failed = |source| CaError::Certificate { subject: subject.to_owned(), source };
-        let (cert_path, key_path) = (folder.join("ca.pem"), folder.join("ca.key"));
+        let cert_path = folder.join("ca.pem");
+        let key_path = folder.join("ca.key");
         let existing = (files::read_small(&cert_path)?, files::read_small(&key_path)?);
         let (certificate_pem, key_pem) = match existing {
             (Some(certificate_pem), Some(key_pem)) => (certificate_pem, key_pem),

@@ -203,8 +203,10 @@ impl DrainWorker {
 
     /// Hands off stored and newly stored objects until the future is dropped.
     async fn drain(&mut self) {
-        let (store, directory) = (self.parts.handoff.store.clone(), &self.parts.handoff.directory);
-        let (me, mut view) = (directory.node_id(), directory.watch_view());
+        let store = self.parts.handoff.store.clone();
+        let directory = &self.parts.handoff.directory;
+        let me = directory.node_id();
+        let mut view = directory.watch_view();
         let known = |view: &ClusterView| view.member(me).is_some_and(|member| member.draining);
         // The directory exists as long as the node.
         if tokio::time::timeout(self.stalled_after, view.wait_for(known)).await.is_err() {
@@ -223,7 +225,8 @@ impl DrainWorker {
         )
         .await;
         loop {
-            let (stored, before) = (store.stored(), view.borrow().clone());
+            let stored = store.stored();
+            let before = view.borrow().clone();
             self.hand_off_all().await;
             self.wait_for_other_tasks().await;
             let after = view.borrow().clone();

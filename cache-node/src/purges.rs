@@ -148,8 +148,8 @@ impl ContentCalls {
             authorize_url(&url, call)?;
             matchers.extend(self.match_prefix(&url));
         }
-        let (site, covered) =
-            (expander.site().name().to_owned(), PurgeCoverage::Matching(matchers));
+        let site = expander.site().name().to_owned();
+        let covered = PurgeCoverage::Matching(matchers);
         Ok(CheckedPurge::Planned(PlannedPurge { site, by: "name", covered }))
     }
 
@@ -169,7 +169,9 @@ impl ContentCalls {
                 tracing::debug!(%error, "the pins were not updated");
             }
         }
-        let (login, mut planned, mut room) = (login.as_deref(), Vec::new(), NAME_KEYS_MAX);
+        let login = login.as_deref();
+        let mut planned = Vec::new();
+        let mut room = NAME_KEYS_MAX;
         for purge in checked {
             planned.push(match purge {
                 CheckedPurge::Planned(purge) => purge,
@@ -187,9 +189,10 @@ impl ContentCalls {
         call: &ControlCall,
         room: &mut usize,
     ) -> Result<PlannedPurge, ControlError> {
-        let (name, site) =
-            (redact_message(&expander.name().to_string()), Arc::clone(expander.site()));
-        let (secret, mut keys) = (self.secret.as_bytes(), HashSet::new());
+        let name = redact_message(&expander.name().to_string());
+        let site = Arc::clone(expander.site());
+        let secret = self.secret.as_bytes();
+        let mut keys = HashSet::new();
         let (requests, invalid) = self.expand_for_purge(expander, login, call).await?;
         for request in requests {
             keys.extend(request.url.purged_keys(secret));
@@ -273,7 +276,8 @@ impl ContentCalls {
         soft: bool,
         call: &ControlCall,
     ) -> Value {
-        let (PlannedPurge { site, by, covered }, caller) = (planned, call.caller());
+        let PlannedPurge { site, by, covered } = planned;
+        let caller = call.caller();
         let hash = log_hash(&covered);
         let invalid = if let PurgeCoverage::Keys { invalid, .. } = covered { invalid } else { 0 };
         let secret_names =
@@ -292,7 +296,8 @@ impl ContentCalls {
                 return json!({ "matcher": by, "site": site, "took_ms": took_ms, "error": error });
             }
         };
-        let (position, nodes) = (purged.position, purged.nodes_acknowledged);
+        let position = purged.position;
+        let nodes = purged.nodes_acknowledged;
         let expired = purged.nodes_expired;
         tracing::info!(caller, site, by, hash, soft, position, nodes, expired, took_ms, "purged");
         json!({
@@ -318,7 +323,8 @@ impl ContentCalls {
             tracing::debug!(%error, "the pins were not updated");
         }
         let may_read = call.authorize_as(Verb::Read, Target::Everything).is_ok();
-        let (sealer, sites) = (Sealer::new(self.secret.as_bytes()), self.sites.get());
+        let sealer = Sealer::new(self.secret.as_bytes());
+        let sites = self.sites.get();
         let pins = serials.iter().filter_map(find).map(|record| {
             let description = open_description(&sealer, &record);
             let name = may_read.then(|| redact_pin_name(&sites, &record, &description.name));
@@ -399,7 +405,10 @@ fn list_tags(text: &str) -> Result<BTreeSet<&str>, ControlError> {
 /// control call.
 pub(crate) fn token_purges(tokens: Arc<Current<Tokens>>) -> TokenPurges {
     TokenPurges::new(move |secret, site, path| {
-        let caller = tokens.get().caller(secret).filter(|_| secret.len() <= SECRET_BYTES_MAX)?;
+        let caller = tokens.get().caller(secret)?;
+        if secret.len() > SECRET_BYTES_MAX {
+            return None;
+        }
         let is_allowed = caller.allows(Verb::Purge, Target::Path(site, path));
         is_allowed.then_some(caller.name)
     })

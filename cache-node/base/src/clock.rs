@@ -94,7 +94,8 @@ pub fn measure_skew_ms(requested_at: Instant, theirs_ms: u64) -> i64 {
 pub fn median_skew_ms(skews_ms: impl IntoIterator<Item = i64>) -> i64 {
     let mut all: Vec<i64> = skews_ms.into_iter().chain([0]).collect();
     all.sort_unstable();
-    let (lower, upper) = (all[(all.len() - 1) / 2], all[all.len() / 2]);
+    let lower = all[(all.len() - 1) / 2];
+    let upper = all[all.len() / 2];
     if lower.unsigned_abs() < upper.unsigned_abs() { lower } else { upper }
 }
 

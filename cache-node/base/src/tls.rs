@@ -162,7 +162,8 @@ impl Pem {
     /// Builds the client and server settings, which also validates the files.
     fn load(self, generation: u64) -> Result<LoadedIdentity, IdentityError> {
         let unusable = |error| self.unusable(&error);
-        let (roots, chain) = (self.roots()?, self.chain()?);
+        let roots = self.roots()?;
+        let chain = self.chain()?;
         let key = self.key.private_key().map_err(IdentityError::for_key(KEY))?;
         let callers = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider());
         let verifier = callers.build().map_err(|_| self.invalid_ca())?;
@@ -201,7 +202,8 @@ impl Pem {
 
     /// Translates a rustls error about certificate or key.
     fn unusable(&self, error: &rustls::Error) -> IdentityError {
-        let (cert, key) = (self.cert.path().display(), self.key.path().display());
+        let cert = self.cert.path().display();
+        let key = self.key.path().display();
         let pair = self.chain().ok().zip(self.key.private_key().ok());
         let has_own = pair.is_some_and(|(chain, key)| certify_key(chain, key).is_ok());
         let (at, message) = match error {
@@ -297,7 +299,8 @@ impl Security {
     /// replaced so far. The current identity stays in use.
     pub fn reload(&self) -> Result<bool, IdentityError> {
         let Self::Mutual(member) = self else { return Ok(false) };
-        let (before, now) = (member.current.get(), Pem::read(&member.files)?);
+        let before = member.current.get();
+        let now = Pem::read(&member.files)?;
         if now == before.pem {
             return Ok(false);
         }

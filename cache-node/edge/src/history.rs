@@ -94,7 +94,7 @@ impl HistoryWriter {
         subject: &str,
         target: &str,
     ) -> HistoryEvent {
-        let sealer = self.sealer.as_ref().filter(|_| !target.is_empty());
+        let sealer = if target.is_empty() { None } else { self.sealer.as_ref() };
         let sealed = sealer
             .and_then(|it| it.seal_message(&SEALING_KEY, &cut(target, TARGET_BYTES_MAX)).ok());
         HistoryEvent {
@@ -249,7 +249,8 @@ mod tests {
         killed.begin_purge("me", "url", false, "done", "").await.finish(true).await;
         killed.journal.save().await;
 
-        let (next, mut queued) = (start(), Vec::new());
+        let next = start();
+        let mut queued = Vec::new();
         while let Ok((event, _)) = next.pending.lock().await.0.try_recv() {
             queued.push(format!("{} {}", event.subject, event.result));
         }

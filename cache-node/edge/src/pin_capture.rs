@@ -330,7 +330,7 @@ impl PinCapturer {
         // List manifests under their repository, so that a refusal of any tag finds the
         // repository's pins.
         let is_manifest = request.target.contains("/manifests/");
-        let repository = self.client.repository_key(request).filter(|_| is_manifest);
+        let repository = if is_manifest { self.client.repository_key(request) } else { None };
         PinnedObject { lookup: repository.unwrap_or(key), key, object, bytes }
     }
 
@@ -343,11 +343,10 @@ impl PinCapturer {
     ) -> Result<PinnedObject, String> {
         let lookup = responses::metadata_lookup_key(&self.secret, &self.client.lookup_key(request));
         let headers = PinHeader { body: None }.add_to(&request.site, Vec::new(), false);
-        let (key, bytes) = (
-            responses::response_key(&self.secret, &lookup, &metadata, &headers),
-            metadata.len() as u64,
-        );
-        let (length, chunk_size) = (Some(bytes), chunk_size_for(Some(bytes)));
+        let key = responses::response_key(&self.secret, &lookup, &metadata, &headers);
+        let bytes = metadata.len() as u64;
+        let length = Some(bytes);
+        let chunk_size = chunk_size_for(Some(bytes));
         let head = ObjectHead { key, headers, length, chunk_size, ..described.clone() };
         let stored =
             self.client.store_pinned(request, head, Box::pin(stream::iter([Ok(metadata)]))).await?;

@@ -133,13 +133,15 @@ impl Prefetcher {
         login: Option<&CallerLogin>,
         follows_redirects: bool,
     ) -> Result<NamedObject, String> {
-        let (mut url, mut object) = (url.clone(), NamedObject::default());
+        let mut url = url.clone();
+        let mut object = NamedObject::default();
         for redirects in 0..=REDIRECTS_MAX {
             let context = if redirects == 0 { "" } else { "after a redirect: " };
             let fetched = on_heap(|| self.fetch_named_variants(&url, login)).await;
             let response = fetched.map_err(|why| format!("{context}{why}"))?;
             object.append(response.object);
-            let Some(moved) = response.moved.filter(|_| follows_redirects) else {
+            let moved = if follows_redirects { response.moved } else { None };
+            let Some(moved) = moved else {
                 return response.passed.map_or(Ok(object), |status| {
                     Err(format!("{context}{}", explain_pass(status)))
                 });
@@ -177,7 +179,8 @@ impl Prefetcher {
         headers: &HeaderMap,
     ) -> Option<ResolvedUrl> {
         let site = self.sites.with(|sites| sites.get(url.site.name()));
-        url.resolve_redirect(site.filter(|_| is_permanent_redirect(status))?, headers)
+        let site = if is_permanent_redirect(status) { site } else { None };
+        url.resolve_redirect(site?, headers)
     }
 
     async fn fetch_named_once(
@@ -209,7 +212,8 @@ impl Prefetcher {
             Lookup::Hit | Lookup::Stale(_) => self.missing_bytes(&key).await,
             _ => before.filter(same),
         };
-        let (absent, mut bytes) = (absent.map(|(_, bytes)| bytes), 0);
+        let absent = absent.map(|(_, bytes)| bytes);
+        let mut bytes = 0;
         if absent != Some(0) {
             let mut body = object.body(None);
             while let Some(piece) = body.next().await {
@@ -281,7 +285,8 @@ impl Prefetcher {
     /// The object that is stored under a key, and how many bytes of its chunks or parts are missing.
     async fn missing_bytes(&self, key: &ObjectKey) -> Option<(ObjectId, u64)> {
         let stored = self.store.get(key).await?;
-        let (manifest, id) = (stored.manifest(), stored.object_id());
+        let manifest = stored.manifest();
+        let id = stored.object_id();
         if parts::total(manifest.head()).is_none() {
             let absent = (0..manifest.chunk_count()).filter(|chunk| !stored.has_chunk(*chunk));
             return Some((id, absent.map(|chunk| u64::from(manifest.chunk_length(chunk))).sum()));

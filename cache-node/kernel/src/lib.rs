@@ -93,7 +93,8 @@ impl Pages {
 pub fn set_receive_mark(socket: impl AsFd, bytes: u32) -> io::Result<()> {
     let value = libc::c_int::try_from(bytes.max(1)).unwrap_or(libc::c_int::MAX);
     let length = size_of_val(&value) as libc::socklen_t;
-    let (socket, value) = (socket.as_fd().as_raw_fd(), (&raw const value).cast());
+    let socket = socket.as_fd().as_raw_fd();
+    let value = (&raw const value).cast();
     // SAFETY: the kernel reads `length` bytes at the address of `value`, which exists during the call.
     #[expect(unsafe_code, reason = "no library has this option")]
     let set =

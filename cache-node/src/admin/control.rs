@@ -122,7 +122,8 @@ impl ControlCall {
         if self.caller.allows(verb, target) {
             return Ok(());
         }
-        let (verb, name) = (verb.name(), &self.caller.name);
+        let verb = verb.name();
+        let name = &self.caller.name;
         let (what, limit) = match target {
             Target::Everything => ("the whole cluster".to_owned(), String::new()),
             Target::Site(site) => (format!("site {site:?} as a whole"), format!(":site={site}")),
@@ -173,7 +174,9 @@ impl ControlError {
         remedy: impl Into<String>,
     ) -> Self {
         let refusal = (status == StatusCode::BAD_REQUEST).then_some(AdminRefusal::Invalid);
-        let (code, message, remedy) = (code.to_owned(), message.into(), remedy.into());
+        let code = code.to_owned();
+        let message = message.into();
+        let remedy = remedy.into();
         Self { status, refusal, code, message, remedy, rule: None, report: None }
     }
 

@@ -37,7 +37,8 @@ pub(super) async fn handle_call(
         let why = "this member is starting";
         return error_response(&ControlError::unavailable(why, "wait until /readyz answers 200"));
     };
-    let (path, metrics) = (request.uri().path().to_owned(), &shared.state.calls);
+    let path = request.uri().path().to_owned();
+    let metrics = &shared.state.calls;
     let error = match dispatch(request, &control, &shared.state.tokens.get()).await {
         Ok(value) => {
             metrics.calls.inc();

@@ -81,7 +81,8 @@ impl FiguresHistory {
 
     /// The samples for a query of `/history`; by default this member's, oldest first.
     pub(super) fn select(&self, query: Option<&str>) -> Vec<FiguresSample> {
-        let (own, copies) = (self.own.lock(), self.copies.lock());
+        let own = self.own.lock();
+        let copies = self.copies.lock();
         match query {
             Some(NEWEST) => Vec::from_iter(own.back().cloned()),
             Some(WITH_COPIES) => own.iter().chain(copies.iter().flatten()).cloned().collect(),
@@ -157,7 +158,8 @@ mod tests {
 
     #[test]
     fn samples_are_grouped_by_interval() {
-        let (one, other) = (FiguresHistory::default(), FiguresHistory::default());
+        let one = FiguresHistory::default();
+        let other = FiguresHistory::default();
         for step in 0..SAMPLES_MAX as u64 + 5 {
             one.add(step * STEP_MS + 3, status("1", step));
         }

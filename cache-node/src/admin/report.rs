@@ -151,7 +151,8 @@ impl ClusterReport {
         };
         let mut members: Vec<_> = first.members.iter().map(report).collect();
         members.sort_by(|left, right| {
-            let (left, right) = (&left.seen, &right.seen);
+            let left = &left.seen;
+            let right = &right.seen;
             let by_role = right.role.cmp(&left.role);
             by_role.then_with(|| name_order(&left.name).cmp(&name_order(&right.name)))
         });
@@ -161,7 +162,7 @@ impl ClusterReport {
             at_ms,
             health: ClusterHealth::default(),
             cluster_id: first.cluster_id.clone(),
-            leader: latest.leader.clone().filter(|_| !is_lost),
+            leader: if is_lost { None } else { latest.leader.clone() },
             term: latest.term,
             applied_position: applied.unwrap_or(first.applied_position),
             mode: first.mode.clone(),
@@ -255,7 +256,8 @@ impl Totals {
     }
 
     fn from_figures<'a>(figures: impl Iterator<Item = &'a Figures>) -> Self {
-        let (mut totals, mut waits) = (Self::default(), Waits::default());
+        let mut totals = Self::default();
+        let mut waits = Waits::default();
         let mut own_bytes = 0;
         for of in figures {
             own_bytes += of.own_response_bytes.unwrap_or_default();

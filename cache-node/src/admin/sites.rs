@@ -118,7 +118,8 @@ pub struct TrafficSummary {
 impl TrafficSummary {
     /// Sums sites. One site's retries do not cancel the request offload of the others.
     pub(super) fn from_sites(sites: impl Iterator<Item = TrafficCounts>) -> Self {
-        let (mut all, mut not_offloaded) = (TrafficCounts::default(), 0_u64);
+        let mut all = TrafficCounts::default();
+        let mut not_offloaded = 0_u64;
         for site in sites {
             all = all.plus(site);
             not_offloaded = not_offloaded.saturating_add(site.not_offloaded());
@@ -182,7 +183,8 @@ impl SiteFigures {
         } else {
             return None;
         };
-        let (errors, results) = (self.last_minute.origin_errors, self.last_minute.origin_results());
+        let errors = self.last_minute.origin_errors;
+        let results = self.last_minute.origin_results();
         let responses = match requests {
             0 => "no client got a response".to_owned(),
             _ => format!(

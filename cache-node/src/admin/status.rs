@@ -350,7 +350,8 @@ impl StatusDocument {
     pub fn with_view(mut self, view: &ClusterView, is_in_touch: bool) -> Self {
         self.epoch = view.epoch;
         self.term = view.term;
-        let leader = view.leader.filter(|_| is_in_touch).and_then(|id| view.member(id));
+        let leader = if is_in_touch { view.leader } else { None };
+        let leader = leader.and_then(|id| view.member(id));
         self.leader = leader.map(|member| member.name.clone());
         self.members = view.members.iter().map(MemberStatus::from).collect();
         self

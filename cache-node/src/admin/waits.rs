@@ -30,7 +30,9 @@ impl Waits {
     pub fn from_histogram(histogram: &Histogram) -> Self {
         let metric = histogram.metric();
         let snapshot = metric.get_histogram();
-        let (mut below_ms, mut counts, mut before) = (Vec::new(), Vec::new(), 0);
+        let mut below_ms = Vec::new();
+        let mut counts = Vec::new();
+        let mut before = 0;
         for step in snapshot.get_bucket().iter().filter(|step| step.upper_bound().is_finite()) {
             below_ms.push(step.upper_bound() * 1000.0);
             counts.push(step.cumulative_count().saturating_sub(before));
@@ -73,7 +75,8 @@ impl Waits {
 
     fn percentile(&self, share: f64) -> Option<f64> {
         let all = self.total();
-        let (mut left, mut floor) = (share * all as f64, 0.0);
+        let mut left = share * all as f64;
+        let mut floor = 0.0;
         for (count, top) in self.counts.iter().zip(&self.below_ms) {
             let count = *count as f64;
             if count > 0.0 && left <= count {
@@ -126,7 +129,8 @@ mod tests {
 
     #[test]
     fn histograms_are_added_and_subtracted() {
-        let (then, now) = (waits(&[1, 2, 3, 4]), waits(&[5, 5, 5, 5]));
+        let then = waits(&[1, 2, 3, 4]);
+        let now = waits(&[5, 5, 5, 5]);
         assert_eq!(now.since(&then), Some(waits(&[4, 3, 2, 1])));
         assert_eq!(then.since(&now), None, "the counters were reset");
         assert_eq!(now.since(&Waits::default()), None);

@@ -82,7 +82,8 @@ fn install_provider() {
 #[tokio::test]
 async fn members_accept_each_other_by_name() {
     install_provider();
-    let (cluster, tasks) = (TestCa::new(), Tasks::new());
+    let cluster = TestCa::new();
+    let tasks = Tasks::new();
     let address = serve(&cluster.security("node-0"), &tasks).await;
     let caller = cluster.security("node-1");
     assert_eq!(call(&caller, &address, "node-0").await, Code::Unimplemented);
@@ -94,7 +95,9 @@ async fn members_accept_each_other_by_name() {
 #[tokio::test]
 async fn another_authority_is_refused() {
     install_provider();
-    let (cluster, foreign, tasks) = (TestCa::new(), TestCa::new(), Tasks::new());
+    let cluster = TestCa::new();
+    let foreign = TestCa::new();
+    let tasks = Tasks::new();
     let address = serve(&cluster.security("node-0"), &tasks).await;
     let stranger = foreign.security("node-1");
     assert_ne!(call(&stranger, &address, "node-0").await, Code::Unimplemented);
@@ -106,7 +109,8 @@ async fn another_authority_is_refused() {
 #[tokio::test]
 async fn reopened_ca_issues_accepted_certificates() {
     install_provider();
-    let (cluster, tasks) = (TestCa::new(), Tasks::new());
+    let cluster = TestCa::new();
+    let tasks = Tasks::new();
     let address = serve(&cluster.security("node-0"), &tasks).await;
     let reopened = CertificateAuthority::open(&cluster.folder.path().join("ca"), "test").unwrap();
     let files = reopened.issue(&cluster.folder.path().join("late"), "late").unwrap();
@@ -125,8 +129,11 @@ fn replace(own: &TlsFiles, from: &TlsFiles, which: &[fn(&TlsFiles) -> &PathBuf])
 #[tokio::test]
 async fn an_authority_is_replaced_while_members_run() {
     install_provider();
-    let (old, new, tasks) = (TestCa::new(), TestCa::new(), Tasks::new());
-    let (mine, theirs) = (old.member("node-0"), old.member("node-1"));
+    let old = TestCa::new();
+    let new = TestCa::new();
+    let tasks = Tasks::new();
+    let mine = old.member("node-0");
+    let theirs = old.member("node-1");
     let [server, caller] = [&mine, &theirs].map(|files| Security::from_files(files).unwrap());
     let address = serve(&server, &tasks).await;
     let kept = Channels::new(caller.clone());
@@ -136,7 +143,8 @@ async fn an_authority_is_replaced_while_members_run() {
 
     // Both authorities are trusted first, so that certificates can be replaced one by one.
     let authority = |files: &TlsFiles| std::fs::read(&files.ca).unwrap();
-    let (my_new, their_new) = (new.member("node-0"), new.member("node-1"));
+    let my_new = new.member("node-0");
+    let their_new = new.member("node-1");
     let both = [authority(&mine), authority(&my_new)].concat();
     for (files, security) in [(&mine, &server), (&theirs, &caller)] {
         std::fs::write(&files.ca, &both).unwrap();

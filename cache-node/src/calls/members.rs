@@ -56,7 +56,8 @@ impl MemberCalls {
         })?;
         let (change, node_id) = self.to_wire(change).await?;
         let event = self.describe_change(&change, &call);
-        let (caller, text) = (call.caller(), format!("{} {}", event.action, event.subject));
+        let caller = call.caller();
+        let text = format!("{} {}", event.action, event.subject);
         tracing::info!(caller, change = text, "{caller:?} requested the change {text:?}");
         let node = self.node()?;
         let event = self.history.begin(event).await;
@@ -85,7 +86,8 @@ impl MemberCalls {
         let declared = super_node.declare_lost(call.name()).await;
         event.finish(declared.is_ok()).await;
         declared?;
-        let (caller, node) = (call.caller(), call.name());
+        let caller = call.caller();
+        let node = call.name();
         tracing::info!(caller, node, "{caller:?} declared node {node:?} lost");
         Ok(serde_json::json!({ "lost": call.name() }))
     }
@@ -120,7 +122,8 @@ impl MemberCalls {
             MembershipChange::Remove(text) => by_id(Asked::Remove, &text),
             MembershipChange::Transfer(text) => by_id(Asked::Transfer, &text),
             MembershipChange::Replace { old, new } => {
-                let (old, new) = (parse_id(&old)?, parse_id(&new)?);
+                let old = parse_id(&old)?;
+                let new = parse_id(&new)?;
                 let replace = v1::ReplaceVoter { old_node_id: old.0, new_node_id: new.0 };
                 Ok((Asked::Replace(replace), new))
             }

@@ -142,8 +142,8 @@ mod tests {
     /// Writes a CA as another tool would, valid for `valid_s`.
     fn write_foreign_ca(folder: &Path, valid_s: i64, change: impl FnOnce(&mut CertificateParams)) {
         let now_s = (crate::clock::unix_ms() / 1_000).cast_signed();
-        let (mut params, key) =
-            (authority_params("", now_s, valid_s), KeyPair::generate().unwrap());
+        let mut params = authority_params("", now_s, valid_s);
+        let key = KeyPair::generate().unwrap();
         let name = DnValue::PrintableString("Other".try_into().unwrap());
         params.distinguished_name.push(DnType::CommonName, name);
         params.key_identifier_method = KeyIdMethod::PreSpecified(KEY_ID.to_vec());

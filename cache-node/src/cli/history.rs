@@ -61,7 +61,8 @@ pub(super) fn run(args: &HistoryArgs) -> Result<(), CliError> {
 }
 
 async fn fetch_pages(args: &HistoryArgs) -> Result<HistoryList, CliError> {
-    let (mut list, limit) = (HistoryList::default(), args.limit as usize);
+    let mut list = HistoryList::default();
+    let limit = args.limit as usize;
     for listed in (0..limit).step_by(HISTORY_PAGE_MAX) {
         let mut path = format!("/v1/history?limit={}", HISTORY_PAGE_MAX.min(limit - listed));
         let before = list.entries.last().map(|entry| entry.number).or(args.before);

@@ -133,7 +133,8 @@ impl UrlList {
         &self,
         faults: impl IntoIterator<Item = (Option<usize>, String)>,
     ) -> Result<(), CliError> {
-        let (mut text, mut count) = (String::new(), 0_usize);
+        let mut text = String::new();
+        let mut count = 0_usize;
         for (line, fault) in faults {
             count += 1;
             if count <= FAULTS_MAX {
@@ -157,7 +158,8 @@ fn unquote(line: &str) -> &str {
 /// Splits `items` into batches that fit into one call: at most `count_max` items and
 /// [`CALL_BYTES_MAX`] bytes. A longer item gets a batch of its own.
 pub(super) fn split<T>(items: &[T], count_max: usize, bytes_of: impl Fn(&T) -> usize) -> Vec<&[T]> {
-    let (mut parts, mut rest) = (Vec::new(), items);
+    let mut parts = Vec::new();
+    let mut rest = items;
     while !rest.is_empty() {
         let mut bytes = 0;
         let fits = |item: &&T| {

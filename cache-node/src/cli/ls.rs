@@ -39,7 +39,9 @@ pub(super) fn run(args: &LsArgs) -> Result<(), CliError> {
     let listing: ContentListing =
         run_on_current_thread(args.control.call(Method::POST, "/v1/content", body))?;
     print_as(args.control.json, &listing, || format_listing(&listing))?;
-    if let Some(note) = explain_names(args, &listing).filter(|_| !args.control.json) {
+    if let Some(note) = explain_names(args, &listing)
+        && !args.control.json
+    {
         print_note(&note);
     }
     if !listing.unanswered.is_empty() {
@@ -90,8 +92,13 @@ fn format_listing(listing: &ContentListing) -> String {
 
 /// Why a site's list is empty or shortened, if it is.
 fn explain_names(args: &LsArgs, listing: &ContentListing) -> Option<String> {
-    let site = listing.sites.first().filter(|_| args.site.is_some())?;
-    let (name, shown, total) = (&site.name, listing.names.len(), listing.total_names);
+    let site = listing.sites.first()?;
+    if args.site.is_none() {
+        return None;
+    }
+    let name = &site.name;
+    let shown = listing.names.len();
+    let total = listing.total_names;
     Some(match &args.contains {
         _ if !site.record_names => format!(
             "Site {name:?} records no names. To record them from now on, run \

@@ -179,7 +179,8 @@ const PARSE_ERROR_MESSAGES: [(&str, &str); 5] = [
 /// Rewords the error if the standard library could not parse a flag's value.
 fn reword_parse_error(error: &clap::Error) -> Option<String> {
     let is_value = error.kind() == clap::error::ErrorKind::ValueValidation;
-    let cause = std::error::Error::source(error).filter(|_| is_value)?.to_string();
+    let cause = if is_value { std::error::Error::source(error) } else { None };
+    let cause = cause?.to_string();
     let (_, words) = PARSE_ERROR_MESSAGES.iter().find(|(original, _)| *original == cause)?;
     Some(error.to_string().replacen(&cause, words, 1))
 }

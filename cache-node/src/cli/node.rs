@@ -177,7 +177,8 @@ async fn follow_reloads(
 ) {
     let mut reloads = signals.reloads();
     while reloads.changed().await.is_ok() {
-        let (file, settings) = (file.clone(), settings.clone());
+        let file = file.clone();
+        let settings = settings.clone();
         let read = move || Config::load(file.as_deref(), settings);
         let faults = match tasks::blocking("configuration", read).await {
             Ok(Ok(config)) => {
@@ -335,7 +336,8 @@ fn format_summary(heading: &str, config: &Config) -> String {
 
 /// The summary's rows for the edge's TLS listener and for all certificates in use.
 fn list_tls_rows(config: &Config) -> Vec<(&'static str, String)> {
-    let (now, mut rows) = (Duration::from_millis(clock::wall_ms()), Vec::new());
+    let now = Duration::from_millis(clock::wall_ms());
+    let mut rows = Vec::new();
     if let Some(edge) = config.cache.as_ref().and_then(|cache| cache.edge.tls.as_ref()) {
         rows.push(("  edge TLS listener", edge.listen.to_string()));
         let served = edge.certificate.describe_certificates(now);
@@ -371,7 +373,8 @@ mod tests {
             let warning = use_otel_variables(&mut settings, variable);
             (settings.get(key.path).map(|setting| setting.value.to_string()), warning.is_some())
         };
-        let (all, traces) = ("OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT");
+        let all = "OTEL_EXPORTER_OTLP_ENDPOINT";
+        let traces = "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT";
         let some = |text: &str| (Some(text.to_owned()), false);
         assert_eq!(read(None, &[(all, "http://a:1")]), some("http://a:1"));
         assert_eq!(read(None, &[(all, "http://a:1"), (traces, "http://b:1")]), some("http://b:1"));

@@ -64,11 +64,13 @@ fn with_home_expansion(argument: Arg) -> Arg {
 /// The script that completes `command` in a shell.
 #[must_use]
 pub fn completion(mut command: Command, args: &CompletionArgs) -> String {
-    let (name, mut script) = (command.get_name().to_owned(), Vec::new());
+    let name = command.get_name().to_owned();
+    let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut command, name.as_str(), &mut script);
     // For a program with a hyphen in its name, the bash script of clap_complete 4.6 records
     // subcommands under one name and looks up their flags under another.
-    let (recorded, looked_for) = (name.replace('-', "__"), name.replace('-', "__subcmd__"));
+    let recorded = name.replace('-', "__");
+    let looked_for = name.replace('-', "__subcmd__");
     String::from_utf8_lossy(&script).replace(&looked_for, &recorded)
 }
 

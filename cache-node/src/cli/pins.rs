@@ -81,7 +81,9 @@ pub(super) fn run_pin(args: &PinArgs) -> Result<(), CliError> {
     body["login"] = json!(args.selection.login()?);
     let done = args.control.run(async {
         let mut pin: PinStatus = args.control.call(Method::POST, PATH, body).await?;
-        while let Some(progress) = pin.building.filter(|_| !args.no_wait) {
+        while let Some(progress) = pin.building
+            && !args.no_wait
+        {
             show_progress(&format_progress(progress));
             tokio::time::sleep(POLL_INTERVAL).await;
             let polled = args.control.poll(&format!("{PATH}/{}", pin.id)).await?;
@@ -172,7 +174,8 @@ fn format_outcome(pin: &PinStatus) -> String {
         return format!("pinning {name} (id {id}); `shoal pins` shows the progress\n");
     }
     let resolved = pin.resolved.as_ref().map(|it| format!(" at {it}")).unwrap_or_default();
-    let (objects, size) = (format_count(*objects, "object"), format_size(pin.bytes));
+    let objects = format_count(*objects, "object");
+    let size = format_size(pin.bytes);
     let invalid = match pin.invalid {
         None | Some(0) => String::new(),
         Some(count) => {
@@ -200,7 +203,8 @@ fn format_list(list: &PinList) -> String {
         .flat_map(|pin| [format_note(pin), format_comparison(pin)])
         .flatten()
         .collect();
-    let (used, quota) = (format_size(list.used_bytes), format_size(list.quota_bytes));
+    let used = format_size(list.used_bytes);
+    let quota = format_size(list.quota_bytes);
     format!("{table}{notes}pins take {used} of the quota of {quota}\n")
 }
 

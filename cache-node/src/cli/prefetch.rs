@@ -107,21 +107,24 @@ fn parse_target_nodes(text: &str) -> Result<Value, String> {
         "expected \"all\", or a comma-separated list of node names, zone=ZONE, pool=POOL and \
          count=NUMBER"
     };
-    let (mut targets, mut nodes) = (Map::new(), Vec::new());
-    for part in text.split(',').filter(|_| text != "all") {
-        let (key, value) = match part.split_once('=') {
-            None if !part.is_empty() => {
-                nodes.push(part);
-                continue;
+    let mut targets = Map::new();
+    let mut nodes = Vec::new();
+    if text != "all" {
+        for part in text.split(',') {
+            let (key, value) = match part.split_once('=') {
+                None if !part.is_empty() => {
+                    nodes.push(part);
+                    continue;
+                }
+                Some((key @ ("zone" | "pool"), name)) if !name.is_empty() => (key, json!(name)),
+                Some(("count", count)) => {
+                    ("count", json!(count.parse::<u32>().map_err(|_| invalid())?))
+                }
+                _ => return Err(invalid().into()),
+            };
+            if targets.insert(key.to_owned(), value).is_some() {
+                return Err(invalid().into());
             }
-            Some((key @ ("zone" | "pool"), name)) if !name.is_empty() => (key, json!(name)),
-            Some(("count", count)) => {
-                ("count", json!(count.parse::<u32>().map_err(|_| invalid())?))
-            }
-            _ => return Err(invalid().into()),
-        };
-        if targets.insert(key.to_owned(), value).is_some() {
-            return Err(invalid().into());
         }
     }
     targets.extend((!nodes.is_empty()).then(|| ("nodes".to_owned(), json!(nodes))));
@@ -187,7 +190,8 @@ impl PrefetchArgs {
                 json!({ "name": entry.url })
             }
         };
-        let (login, mut report) = (self.selection.login()?, ExpansionReport::default());
+        let login = self.selection.login()?;
+        let mut report = ExpansionReport::default();
         for part in list.entries.chunks(NAMES_MAX) {
             let names: Vec<_> = part.iter().map(spec).collect();
             let body = json!({ "names": names, "login": login });
@@ -249,8 +253,10 @@ impl PrefetchArgs {
         urls: u64,
     ) -> Result<PrefetchReport, CliError> {
         let path = format!("{PATH}/{id}");
-        let (mut last, mut progressed_at) = ((0, 0, 0), clock::monotonic());
-        let (begun, mut rate) = (clock::monotonic(), RecentProgress::default());
+        let mut last = (0, 0, 0);
+        let mut progressed_at = clock::monotonic();
+        let begun = clock::monotonic();
+        let mut rate = RecentProgress::default();
         loop {
             let report: PrefetchReport = self.control.poll(&path).await?;
             show_progress(&match report.total_bytes {
@@ -340,13 +346,15 @@ fn format_byte_progress(report: &PrefetchReport, left_s: Option<u128>) -> String
         Some(seconds @ ..120) => format!(", {seconds} s left"),
         Some(seconds) => format!(", {} min left", seconds / 60),
     };
-    let (ready, total) = (format_size(ready_bytes), format_size(total_bytes));
+    let ready = format_size(ready_bytes);
+    let total = format_size(total_bytes);
     format!("{} {ready} of {total}, {failed} failed{left}", draw_bar(ready_bytes, total_bytes))
 }
 
 fn format_summary(sum: &PrefetchReport) -> String {
     let PrefetchReport { total, done, failed, bytes, took_ms, .. } = sum;
-    let (size, took_s) = (format_size(*bytes), took_ms / 1e3);
+    let size = format_size(*bytes);
+    let took_s = took_ms / 1e3;
     format!("{done} of {total} fetched, {failed} failed, {size} in {took_s:.1} s\n")
 }
 
@@ -373,7 +381,10 @@ mod tests {
             message: "the origin answers 404".to_owned(),
         };
         let failures = (0..2).map(failed).collect();
-        let (total, done, failed, bytes) = (6, 4, 2, 3 << 20);
+        let total = 6;
+        let done = 4;
+        let failed = 2;
+        let bytes = 3 << 20;
         PrefetchReport {
             total,
             done,
@@ -417,7 +428,8 @@ mod tests {
     fn the_time_left_follows_the_recent_rate_and_ignores_what_nodes_had() {
         let mut recent = RecentProgress::default();
         let mut estimate = |seconds, ready_mib: u64| {
-            let (total_bytes, ready_bytes) = (1_000 << 20, ready_mib << 20);
+            let total_bytes = 1_000 << 20;
+            let ready_bytes = ready_mib << 20;
             let report = PrefetchReport { total_bytes, ready_bytes, ..report() };
             recent.estimate(Duration::from_secs(seconds), &report)
         };

@@ -77,7 +77,9 @@ pub(super) fn run(args: &PurgeArgs) -> Result<(), CliError> {
     check_list(&list, purge_url_fault)?;
     check_prefixes(&args.prefix)?;
     args.tag.iter().try_for_each(|tag| check_tag(tag))?;
-    if let Some(site) = args.whole_site().filter(|_| !args.yes) {
+    if let Some(site) = args.whole_site()
+        && !args.yes
+    {
         confirm(&format!("Purge all objects of site {site:?}?"), "nothing was purged")?;
     }
     args.control.run(args.purge(&list, &args.purge_items(&list)))
@@ -86,7 +88,7 @@ pub(super) fn run(args: &PurgeArgs) -> Result<(), CliError> {
 impl PurgeArgs {
     /// The site that is purged as a whole.
     fn whole_site(&self) -> Option<&String> {
-        self.site.as_ref().filter(|_| self.tag.is_empty())
+        if self.tag.is_empty() { self.site.as_ref() } else { None }
     }
 
     /// Reads the URLs from the arguments, the file or standard input.
@@ -116,7 +118,8 @@ impl PurgeArgs {
             return Some("--from, --platform, --include and --exclude need a name".to_owned());
         }
         let is_empty = self.file.is_some() && list.entries.is_empty();
-        self.whole_site().filter(|_| is_empty && !self.yes).map(|site| {
+        let unconfirmed = if is_empty && !self.yes { self.whole_site() } else { None };
+        unconfirmed.map(|site| {
             format!(
                 "the list is empty, and --site would purge all objects of site {site:?}; add \
                  --yes if you mean that"
@@ -162,7 +165,8 @@ impl PurgeArgs {
             show_progress("");
             print_as(self.control.json, report, || report.text())
         };
-        let (mut report, signals) = (PurgeResults::default(), listen_for_signals(false)?);
+        let mut report = PurgeResults::default();
+        let signals = listen_for_signals(false)?;
         for call in calls {
             let done = report.purges.len();
             show_progress(&progress_bar(

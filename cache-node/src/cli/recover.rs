@@ -87,7 +87,8 @@ pub(super) struct RecoveredDocument {
 pub(super) fn run(args: &RecoverArgs) -> Result<(), CliError> {
     // Locked until the end, so that no process uses the directory.
     let (identity, DataDirOwner { cluster_id, name }) = Identity::reopen(&args.data_dir)?;
-    let (node_id, dir) = (identity.node_id, args.data_dir.clone());
+    let node_id = identity.node_id;
+    let dir = args.data_dir.clone();
     let survivor = Survivor { cluster_id, node_id, name, dir, is_restored: args.restored };
     run_on_current_thread(async {
         let Some(token) = &args.confirm else {

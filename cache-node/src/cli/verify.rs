@@ -92,7 +92,8 @@ fn format_remedy(report: &VerifyReport) -> String {
         matching.map(|one| format!("{} ({})", one.name, one.id)).collect::<Vec<_>>().join(", ")
     };
     let mut lines = Vec::new();
-    let (different, silent) = (names("different"), names("no-answer"));
+    let different = names("different");
+    let silent = names("no-answer");
     if !different.is_empty() {
         lines.push(format!(
             "the index differs at {different}; replace it: empty its data directory and have it \

@@ -17,7 +17,8 @@ pub fn parse(text: &str) -> Result<(String, Value), String> {
         .ok()
         .and_then(|table| serde_json::to_value(table).ok())
         .and_then(|mut table: Value| table.as_object_mut().and_then(take_only_value));
-    let (key, read) = (key.trim(), read.unwrap_or_else(|| Value::String(value.to_owned())));
+    let key = key.trim();
+    let read = read.unwrap_or_else(|| Value::String(value.to_owned()));
     // With a comma or a bracket, several items were probably meant: the site's validation explains
     // how to write them.
     let is_item = !read.is_array() && !value.is_empty() && !value.contains([',', '[']);
@@ -28,7 +29,7 @@ pub fn parse(text: &str) -> Result<(String, Value), String> {
 /// The value, unless the table has other keys, which a line break in the value could have added.
 fn take_only_value(table: &mut Map<String, Value>) -> Option<Value> {
     let value = table.remove("value");
-    value.filter(|_| table.is_empty())
+    if table.is_empty() { value } else { None }
 }
 
 /// Sets a key of a site. A dotted key, such as `ttl.default_s`, addresses a nested table.

@@ -53,7 +53,8 @@ impl SettingsReader<'_> {
         let limit_bytes = machine::memory_bytes()
             .zip(role)
             .map(|(limit, role)| memory::cache_limit_bytes(limit, role));
-        let (edge, store) = (self.edge(limit_bytes), self.store(limit_bytes));
+        let edge = self.edge(limit_bytes);
+        let store = self.store(limit_bytes);
         let egress = self.egress(&variable);
         let log = LogConfig {
             format: self.value(
@@ -75,7 +76,7 @@ impl SettingsReader<'_> {
         }
         let identities = self.read_identities(caches);
         let cluster = cluster?;
-        let secret = cluster.secret.clone().filter(|_| caches);
+        let secret = if caches { cluster.secret.clone() } else { None };
         let cache =
             secret.map(|secret| CacheConfig { secret, edge, egress, identities, store, sites });
         Some(Config { node, cluster, admin, cache, log, otlp, warnings: Vec::new() })
@@ -209,7 +210,8 @@ impl SettingsReader<'_> {
             let delay = self.value(path, expected, |text| duration(text, seconds));
             u64::try_from(delay.as_millis()).unwrap_or(u64::MAX)
         };
-        let (hour, day) = ("a duration of 10s to 1h", "a duration of 10s to 24h");
+        let hour = "a duration of 10s to 1h";
+        let day = "a duration of 10s to 24h";
         SelectionConfig {
             voters,
             replace_after_ms: delay_ms("cluster.replace_after", hour, 10..=3_600),
@@ -380,7 +382,7 @@ impl SettingsReader<'_> {
         limit_bytes: Option<u64>,
         part: u64,
     ) -> Option<u64> {
-        let limit_bytes = limit_bytes.filter(|_| !self.is_set(key));
+        let limit_bytes = if self.is_set(key) { None } else { limit_bytes };
         Some(
             self.optional(key, SIZE_EXPECTED, parse_size)?
                 .min(memory::share_bytes(limit_bytes, part)),

@@ -29,7 +29,7 @@ impl SettingsReader<'_> {
             Some(SettingValue::Text(text)) => text,
             Some(SettingValue::List(_) | SettingValue::Table) => "",
         };
-        match (text, Proxy::parse(text).filter(|_| text.contains(':'))) {
+        match (text, if text.contains(':') { Proxy::parse(text) } else { None }) {
             ("off", _) => {}
             ("environment", _) => self.add_variables(variables, &mut egress),
             (_, Some(proxy)) => (egress.http, egress.https) = (Some(proxy.clone()), Some(proxy)),
@@ -87,7 +87,8 @@ mod tests {
 
     /// The configuration, and all problems and warnings.
     fn read(proxy: Option<&str>, variables: &[(&str, &str)]) -> (Egress, String) {
-        let (mut settings, mut problems) = (Settings::default(), Vec::new());
+        let mut settings = Settings::default();
+        let mut problems = Vec::new();
         if let Some(text) = proxy {
             let setting = Setting {
                 value: SettingValue::Text(text.into()),

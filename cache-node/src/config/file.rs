@@ -85,7 +85,8 @@ impl<'a> ConfigDocument<'a> {
         value: DeValue<'a>,
         settings: &mut Settings,
     ) {
-        let (name, at) = (key.get_ref().as_ref(), key.span().start);
+        let name = key.get_ref().as_ref();
+        let at = key.span().start;
         let path = format!("{prefix}{name}");
         let source = self.source(at, &format!("{prefix}{}", display_key(name)));
         let inside = format!("{path}.");
@@ -157,7 +158,8 @@ pub(super) fn to_setting_value(value: &DeValue<'_>) -> SettingValue {
         DeValue::String(text) => SettingValue::Text(text.to_string()),
         DeValue::Boolean(truth) => SettingValue::Text(truth.to_string()),
         DeValue::Integer(number) => {
-            let (text, radix) = (number.as_str(), number.radix());
+            let text = number.as_str();
+            let radix = number.radix();
             let decimal = i128::from_str_radix(text, radix).map(|number| number.to_string());
             SettingValue::Text(decimal.unwrap_or_else(|_| text.to_owned()))
         }
@@ -177,7 +179,8 @@ pub(super) fn take_key_at<'a>(
     at: usize,
 ) -> Option<(Vec<String>, ListTable<'a>)> {
     let covers = |start: usize, end: usize| (start..end.max(start + 1)).contains(&at);
-    let (mut path, mut value) = (Vec::new(), &*table);
+    let mut path = Vec::new();
+    let mut value = &*table;
     loop {
         let inner = match value.get_ref() {
             DeValue::Table(entries) => {

@@ -71,8 +71,9 @@ fn list_limit_files(own: &str, mounts: &str) -> Vec<PathBuf> {
         let root = Path::new("/sys/fs/cgroup").join(controller);
         let below_mount = mounts.lines().rev().find_map(|line| {
             let mut fields = line.split(' ').skip(3);
-            let (mounted, place) = (fields.next()?.strip_prefix('/')?, Path::new(fields.next()?));
-            path.strip_prefix(mounted).ok().filter(|_| place == root)
+            let mounted = fields.next()?.strip_prefix('/')?;
+            let place = Path::new(fields.next()?);
+            if place == root { path.strip_prefix(mounted).ok() } else { None }
         });
         files.extend(
             below_mount.unwrap_or(path).ancestors().map(|group| root.join(group).join(file)),

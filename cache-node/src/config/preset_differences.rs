@@ -39,7 +39,8 @@ pub fn compare(name: &str, keys: &Map<String, Value>) -> Vec<PresetDifference> {
     if earlier_defaults.is_empty() {
         earlier_defaults.push(expand(Map::new()));
     }
-    let (site, current_preset) = (Value::Object(keys.clone()), expand(read_keys(preset)));
+    let site = Value::Object(keys.clone());
+    let current_preset = expand(read_keys(preset));
     let paths = read_keys(preset).into_iter().flat_map(|(key, value)| match value {
         Value::Object(table) if is_merged(&key) => {
             table.keys().map(|inner| format!("{key}.{inner}")).collect()
@@ -48,7 +49,8 @@ pub fn compare(name: &str, keys: &Map<String, Value>) -> Vec<PresetDifference> {
     });
     let differences = paths.filter(|key| key != "origin").filter_map(|key| {
         let at = |keys: &Value| key.split('.').fold(keys, |keys, part| &keys[part]).clone();
-        let (current, preset) = (at(&site), at(&current_preset));
+        let current = at(&site);
+        let preset = at(&current_preset);
         let is_user_set = earlier_defaults.iter().all(|keys| at(keys) != current);
         (current != preset).then_some(PresetDifference { key, current, preset, is_user_set })
     });

@@ -62,7 +62,8 @@ pub(super) fn fill_table(table: &mut ListTable<'_>) -> Result<(), (usize, SiteFa
     let parsed = DeTable::parse(preset.keys).map(Spanned::into_inner).unwrap_or_default();
     let merges = !is_complete(|key| entries.contains_key(key));
     for (key, value) in parsed {
-        let (key, value) = (key.into_inner(), value.into_inner());
+        let key = key.into_inner();
+        let value = value.into_inner();
         match (entries.get_mut(key.as_ref()).map(Spanned::get_mut), value) {
             (None, value) => insert_missing(entries, key, value),
             (Some(DeValue::Array(own)), DeValue::Array(usual))

@@ -26,7 +26,8 @@ struct SiteOffsets {
 
 /// Reads and checks all sites. Those that cannot be parsed are left out.
 pub(super) fn read(document: &mut ConfigDocument<'_>) -> Vec<SiteConfig> {
-    let (mut sites, mut offsets) = (Vec::new(), Vec::new());
+    let mut sites = Vec::new();
+    let mut offsets = Vec::new();
     for mut table in std::mem::take(&mut document.sites) {
         let entries = table.get_ref().as_table().into_iter().flatten();
         let keys = entries.map(|(key, _)| (key.get_ref().to_string(), key.span().start)).collect();

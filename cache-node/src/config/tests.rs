@@ -447,7 +447,8 @@ fn a_void_pattern_is_a_warning() {
 
 #[test]
 fn default_sizes_fit_a_small_memory_limit_and_larger_settings_are_named() {
-    let (mut config, limit) = (ConfigFixture::new().load(&[]).unwrap(), 256 << 20);
+    let mut config = ConfigFixture::new().load(&[]).unwrap();
+    let limit = 256 << 20;
     let warning = memory::check_fit(&config, limit).unwrap();
     assert!(
         warning.contains("may use 256 MiB") && warning.contains("64 MiB for store.memory"),

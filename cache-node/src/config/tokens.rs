@@ -41,7 +41,8 @@ pub(super) fn read(document: &mut ConfigDocument<'_>, folder: &Path) -> Tokens {
         document.problems.push(wrong);
         return Tokens::default();
     }
-    let (mut names, mut tokens) = (BTreeSet::new(), Vec::new());
+    let mut names = BTreeSet::new();
+    let mut tokens = Vec::new();
     for table in tables {
         let at = table.span().start;
         let Some(written) = read_one::<TokenConfig>(document, TOKENS, table) else { continue };

@@ -169,7 +169,7 @@ mod tests {
                 assert_eq!(parse_grpc_url(url).as_deref(), is_valid.then_some(url), "{url}");
             }
             for number in values["ratio"][key].as_array().unwrap() {
-                let wanted = number.as_f64().filter(|_| is_valid);
+                let wanted = if is_valid { number.as_f64() } else { None };
                 assert_eq!(parse_ratio(&number.to_string()), wanted, "{number}");
             }
         }

@@ -25,7 +25,10 @@ pub(crate) fn expected(message: &str) -> Option<String> {
         None => {
             let quotes = ["invalid type: ", "invalid value: "];
             let is_type = quotes.iter().any(|start| message.starts_with(start));
-            let at = message.rfind(", expected ").filter(|_| is_type)?;
+            let at = message.rfind(", expected ")?;
+            if !is_type {
+                return None;
+            }
             return Some(format!("expected {}", type_in_words(&message[at + 11..])));
         }
     };

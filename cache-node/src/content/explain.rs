@@ -65,7 +65,8 @@ impl ContentCalls {
 
     fn describe_stored(&self, stored: &StoredObject, named: &ResolvedUrl) -> Value {
         let head = stored.manifest().head();
-        let (verdict, now_ms) = (judge_stored(&named.site, head), clock::unix_ms());
+        let verdict = judge_stored(&named.site, head);
+        let now_ms = clock::unix_ms();
         let fresh = &verdict.freshness().unwrap_or(head.freshness);
         let status = StatusCode::from_u16(head.status).unwrap_or(StatusCode::OK);
         let headers = hop::from_stored(&head.headers);

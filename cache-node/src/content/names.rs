@@ -82,7 +82,8 @@ impl ContentCalls {
         let of_urls = urls.iter().map(|it| LoginRecipient::for_url(&it.url));
         bind_login(login.as_deref_mut(), expanders.iter().map(Expander::recipient).chain(of_urls))?;
         let source = DocumentSource::Upstream(login.as_deref(), DOCUMENT_WAIT);
-        let (mut expansions, mut count) = (Vec::new(), 0);
+        let mut expansions = Vec::new();
+        let mut count = 0;
         for expander in expanders {
             let expansion = self.expand_allowed(expander, source, Some(call)).await?;
             count += expansion.requests.len();
@@ -234,8 +235,8 @@ impl ContentCalls {
         pending: &PendingDocument,
         source: DocumentSource<'_>,
     ) -> Result<NamedDocument, ControlError> {
-        let (url, bytes_max) =
-            (pending.source.as_ref().unwrap_or(&pending.url), pending.bytes_max());
+        let url = pending.source.as_ref().unwrap_or(&pending.url);
+        let bytes_max = pending.bytes_max();
         let plain = |status, body| NamedDocument { status, headers: HeaderMap::new(), body };
         let missing = || plain(StatusCode::NOT_FOUND, Vec::new());
         let (read, wait) = match source {

@@ -57,7 +57,9 @@ async fn apply_views(
     directory: &Directory,
     mut found: mpsc::Receiver<Vec<Duplicate>>,
 ) {
-    let (mut views, mut known, mut epoch) = (directory.watch_view(), Vec::new(), None);
+    let mut views = directory.watch_view();
+    let mut known = Vec::new();
+    let mut epoch = None;
     loop {
         tokio::select! {
             Some(list) = found.recv() => (known, epoch) = (list, None),
@@ -79,13 +81,18 @@ async fn apply_views(
 impl DuplicateSearch {
     /// Searches whenever that is due, and sends each result.
     async fn repeat(mut self, results: mpsc::Sender<Vec<Duplicate>>) {
-        let (store, directory) = (self.store.clone(), self.directory.clone());
-        let (mut searched_at, mut pause) = (clock::monotonic(), Duration::ZERO);
-        let (mut written_bytes, mut evicted, mut epoch) = (0, 0, directory.view().epoch);
+        let store = self.store.clone();
+        let directory = self.directory.clone();
+        let mut searched_at = clock::monotonic();
+        let mut pause = Duration::ZERO;
+        let mut written_bytes = 0;
+        let mut evicted = 0;
+        let mut epoch = directory.view().epoch;
         let budget_bytes = store.usage().budget_bytes;
         while !results.is_closed() {
             tokio::time::sleep(TICK).await;
-            let (new_bytes, view) = (store.written_bytes() - written_bytes, directory.view());
+            let new_bytes = store.written_bytes() - written_bytes;
+            let view = directory.view();
             let has_changed = new_bytes > 0 || epoch != view.epoch;
             let pause_min = if has_changed { BUSY_PAUSE_MIN } else { IDLE_PAUSE_MIN };
             let is_due = new_bytes >= budget_bytes / SEARCH_BUDGET_DIVISOR

@@ -36,7 +36,9 @@ pub(crate) async fn repair(
     handoff.priority = Priority::SpareRoom;
     let me = directory.node_id();
     let leaves = |view: &ClusterView| view.member(me).is_some_and(|member| member.draining);
-    let (begun, mut losses, mut due) = (clock::monotonic(), LossDetector::new(after), false);
+    let begun = clock::monotonic();
+    let mut losses = LossDetector::new(after);
+    let mut due = false;
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         // Without contact to the tier, the view is outdated.
@@ -52,7 +54,8 @@ pub(crate) async fn repair(
         }
         tracing::info!("a node is lost: copying objects that only this node has");
         handoff.begin();
-        let (mut copies, mut copied_bytes) = (0, 0);
+        let mut copies = 0;
+        let mut copied_bytes = 0;
         let count = |_: &HandoffRunner, progress| {
             if let HandoffProgress::Safe { copied_bytes: Some(bytes) } = progress {
                 (copies, copied_bytes) = (copies + 1, copied_bytes + bytes);

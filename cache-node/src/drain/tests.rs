@@ -100,7 +100,8 @@ async fn until(
 
 #[tokio::test]
 async fn unacknowledged_drain_is_stalled_until_cancelled() {
-    let (dir, tasks) = (tempfile::tempdir().unwrap(), Tasks::new());
+    let dir = tempfile::tempdir().unwrap();
+    let tasks = Tasks::new();
     let parts = parts(dir.path(), &tasks).await;
     let drain = DrainHandle::stalled_after(STALLED_SOON, parts, &tasks);
     let mut shown = drain.status();
@@ -115,11 +116,13 @@ async fn unacknowledged_drain_is_stalled_until_cancelled() {
 
 #[tokio::test]
 async fn drain_without_progress_is_stalled() {
-    let (dir, tasks) = (tempfile::tempdir().unwrap(), Tasks::new());
+    let dir = tempfile::tempdir().unwrap();
+    let tasks = Tasks::new();
     let parts = parts(dir.path(), &tasks).await;
     store_one(&parts.handoff.store).await;
     let (status_sender, mut shown) = watch::channel(DrainStatus::new("draining", ""));
-    let (stalled_after, is_stopping) = (STALLED_SOON, Arc::default());
+    let stalled_after = STALLED_SOON;
+    let is_stopping = Arc::default();
     let mut worker = DrainWorker { parts, status_sender, stalled_after, is_stopping };
     let stalled = tokio::select! {
         () = worker.hand_off_all() => panic!("the handoff cannot finish"),

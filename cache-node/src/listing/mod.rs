@@ -58,7 +58,9 @@ impl ContentCalls {
         let mut listing =
             ContentListing { sites: sites.into_values().collect(), ..ContentListing::default() };
         let records_names = listing.sites.iter().all(|site| site.record_names);
-        if let Some(site) = request.site.filter(|_| records_names) {
+        if let Some(site) = request.site
+            && records_names
+        {
             let query = v1::NamesQuery { site: site.clone(), contains: request.contains };
             let mut ranking = NameRanking::default();
             nodes.query(Subject::Names(query), |reply| ranking.add(reply.names)).await;
@@ -84,7 +86,8 @@ impl ContentCalls {
         name.map(|name| resolved_url::site(&sites, name)).transpose().map_err(invalid_url_error)?;
         let selected = sites.iter().filter(|site| name.is_none_or(|name| site.name() == name));
         let rows = selected.map(|site| {
-            let (name, record_names) = (site.name().to_owned(), site.record_names);
+            let name = site.name().to_owned();
+            let record_names = site.record_names;
             (name.clone(), ListedSite { name, record_names, ..ListedSite::default() })
         });
         Ok(rows.collect())
@@ -115,7 +118,8 @@ impl QueriedNodes {
     /// Sends a query to all nodes, and passes each reply to `add` as it arrives.
     pub(crate) async fn query(&mut self, subject: Subject, mut add: impl FnMut(v1::ListingReply)) {
         let query = &v1::ListingQuery { subject: Some(subject) };
-        let (channels, sealer) = (&self.channels, &self.sealer);
+        let channels = &self.channels;
+        let sealer = &self.sealer;
         let nodes = futures::stream::iter(std::mem::take(&mut self.answering));
         let queries = nodes.map(|node| async move {
             let reply = service::query_node(channels, sealer, &node, query).await;

@@ -258,13 +258,15 @@ impl AutoRole {
             |mark: &Path| files::write_atomically(mark, MARK_TEXT.as_bytes(), files::PLAIN_MODE);
         update_mark(&self.mark, write).await?;
         let mut config = self.config.clone();
-        let (known, me) = (view.borrow().clone(), NodeId(config.me.node_id));
+        let known = view.borrow().clone();
+        let me = NodeId(config.me.node_id);
         let supers = known.members.iter().filter(|m| m.role == Role::Super && m.id != me);
         config.seeds.extend(supers.map(|member| member.cluster_address.clone()));
         config.bootstrap &= !self.remove_lost_tier().await?;
         let tasks = Tasks::new();
         let start = || {
-            let (channels, metrics) = (self.channels.clone(), self.metrics.clone());
+            let channels = self.channels.clone();
+            let metrics = self.metrics.clone();
             SuperNode::start(config.clone(), channels, tasks.clone(), metrics)
         };
         let mut started = start().await;
@@ -361,7 +363,8 @@ impl AutoRole {
 
 /// Whether the other super-nodes report a tier with a leader that does not include this node.
 async fn is_outside_tier(channels: &Channels, config: &SuperConfig) -> bool {
-    let (others, id) = (other_seeds(config), NodeId(config.me.node_id));
+    let others = other_seeds(config);
+    let id = NodeId(config.me.node_id);
     let presence = query_tier_presence(channels, &config.cluster_id, &others, id).await;
     if presence == TierPresence::NotMember {
         tracing::info!("the tier no longer includes this node as a super-node");

@@ -158,7 +158,8 @@ impl CacheNode {
         cache: &CacheConfig,
         groups: &TaskGroups,
     ) -> Result<(Self, PeerService), NodeError> {
-        let (config, m) = (&running.config, &running.metrics);
+        let config = &running.config;
+        let m = &running.metrics;
         let channels = Channels::new(config.cluster.security.clone());
         let by_site = SiteMetrics::new(m)?;
         let sites =
@@ -171,12 +172,14 @@ impl CacheNode {
             origin: OriginMetrics::new(m)?.by_site(by_site),
             transfer: TransferMetrics::new(m)?,
         };
-        let (store, transfer) = (&counters.store, &counters.transfer);
+        let store = &counters.store;
+        let transfer = &counters.transfer;
         let auto = AutoRole::prepare(running, &channels, counters.capacity_mib()).await?;
         let following =
             follow_tier(running, cache, &channels, &sites, &counters, auto.clone(), groups);
         let directory = following.await?;
-        let (fills, sealer) = (Arc::<Fills>::default(), Sealer::new(cache.secret.as_bytes()));
+        let fills = Arc::<Fills>::default();
+        let sealer = Sealer::new(cache.secret.as_bytes());
         let (queue, copies) = mpsc::channel(COPY_QUEUE_MAX);
         let (prefetches, prefetch_jobs) = mpsc::channel(PREFETCH_QUEUE_MAX);
         let service = PeerService::new(
@@ -211,7 +214,8 @@ impl CacheNode {
             secret: *cache.secret.as_bytes(),
         };
         let fetcher = Fetcher::new(parts, groups.flights.clone());
-        let (flights, session) = (&groups.flights, &groups.session);
+        let flights = &groups.flights;
+        let session = &groups.session;
         flights.spawn_until_stopped("prefetches", Prefetcher::new(&fetcher).run(prefetch_jobs));
         flights.spawn_until_stopped("fences", fetcher.sweeper().run());
         flights.spawn_until_stopped("copies", pull_copies(fetcher.clone(), copies));
@@ -235,8 +239,11 @@ impl CacheNode {
         groups: &TaskGroups,
     ) {
         let mode = mode::follow_node(running, self.directory.clone(), &groups.session);
-        let (directory, counters) = (self.directory.clone(), self.counters.clone());
-        let (drain, auto, pins) = (self.drain.status(), self.auto.clone(), self.pins.clone());
+        let directory = self.directory.clone();
+        let counters = self.counters.clone();
+        let drain = self.drain.status();
+        let auto = self.auto.clone();
+        let pins = self.pins.clone();
         running.set_status(move |base| {
             let view = directory.view();
             let mut document = base.with_view(&view, directory.has_session_lease());
@@ -402,7 +409,8 @@ async fn follow_tier(
     auto: Option<Arc<AutoRole>>,
     groups: &TaskGroups,
 ) -> Result<Arc<Directory>, NodeError> {
-    let (config, current_sites) = (&running.config, sites.session_handle());
+    let config = &running.config;
+    let current_sites = sites.session_handle();
     let mut seeds = config.cluster.super_nodes.clone();
     if auto.is_some() {
         // The first node of a new cluster has no other seed than itself.
@@ -421,7 +429,8 @@ async fn follow_tier(
         secret: SecretFingerprint::new(cache.secret.as_bytes(), config.cluster.secret_file.clone()),
     };
     let local_home = auto.as_ref().map(|auto| (auto.local_home(), auto.local_replica()));
-    let (counted, store) = (counters.clone(), counters.store.clone());
+    let counted = counters.clone();
+    let store = counters.store.clone();
     let stats = move || -> v1::NodeStats {
         let capability = auto.as_ref().map(|auto| auto.capability(counted.moved_bytes()));
         counted.stats(capability)
@@ -461,7 +470,8 @@ async fn open_edge(
         drain_ms: u64::try_from(cache.edge.finish_within.as_millis()).unwrap_or(u64::MAX),
         ..edge::EdgeConfig::default()
     };
-    let (secret, metrics) = (*cache.secret.as_bytes(), counters.edge.clone());
+    let secret = *cache.secret.as_bytes();
+    let metrics = counters.edge.clone();
     // Health checks on the port for clients get the same answer as `/readyz`.
     let ready = running.ready.subscribe();
     let health = cache.edge.health_path.clone();

@@ -38,8 +38,8 @@ impl CertificateProblems {
 
 /// Watches the files of this member's own certificate, and warns daily when it expires soon.
 pub(super) fn follow_member(running: &RunningMember) -> impl Future<Output = ()> + Send + use<> {
-    let (reloaded, name) =
-        (running.config.cluster.security.clone(), running.config.node.name.clone());
+    let reloaded = running.config.cluster.security.clone();
+    let name = running.config.node.name.clone();
     let security = reloaded.clone();
     let mut logged = None;
     let state = move || {
@@ -61,7 +61,8 @@ pub(super) fn follow_served(
     tls: &Arc<ServedTls>,
     running: &RunningMember,
 ) -> impl Future<Output = ()> + Send + use<> {
-    let (shown, reloaded) = (Arc::clone(tls), Arc::clone(tls));
+    let shown = Arc::clone(tls);
+    let reloaded = Arc::clone(tls);
     let state = move || {
         let faults = shown.fault(now()).into_iter().chain(shown.directory_faults(now()));
         (shown.lifetime(), faults.collect())
@@ -76,7 +77,8 @@ pub(super) fn report_refusals<F: Fn() -> bool + Send + Sync>(
     is_alone: F,
 ) -> impl Future<Output = ()> + Send + use<F> {
     let cluster = &running.config.cluster;
-    let (security, seeds) = (cluster.security.clone(), cluster.super_nodes.clone());
+    let security = cluster.security.clone();
+    let seeds = cluster.super_nodes.clone();
     let refusals = running.refusals.clone();
     async move {
         let Security::Mutual(member) = security else { return };
@@ -112,10 +114,12 @@ where
     E: Display + Send + 'static,
     S: FnMut() -> CertificateState + Send,
 {
-    let (metrics, mut reloads) = (running.certificates.clone(), running.signals.reloads());
+    let metrics = running.certificates.clone();
+    let mut reloads = running.signals.reloads();
     let problems = running.certificate_problems.clone();
     async move {
-        let (mut reported, mut refused) = (Vec::new(), None);
+        let mut reported = Vec::new();
+        let mut refused = None;
         loop {
             let (lifetime, faults) = state();
             problems.set(label, &faults);

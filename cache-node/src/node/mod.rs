@@ -89,7 +89,8 @@ fn build_version() -> String {
 /// Version, commit and kind of this build, as text.
 pub fn version_text() -> String {
     let commit = if COMMIT.is_empty() { "unknown" } else { COMMIT };
-    let (profile, target) = (env!("SHOAL_PROFILE"), env!("SHOAL_TARGET"));
+    let profile = env!("SHOAL_PROFILE");
+    let target = env!("SHOAL_TARGET");
     format!("{VERSION} (commit {commit}, {profile} build for {target})")
 }
 
@@ -194,7 +195,9 @@ pub async fn run(
     signals: Signals,
 ) -> Result<(), NodeError> {
     open_files::raise_limit(&config);
-    if let Some(file) = config.node.zone_file.as_ref().filter(|_| config.node.zone.is_empty()) {
+    if let Some(file) = config.node.zone_file.as_ref()
+        && config.node.zone.is_empty()
+    {
         config.node.zone = wait_for_zone(file).await;
     }
     // Listeners are bound before anything on disk is touched.
@@ -356,10 +359,12 @@ impl RunningMember {
         is_alone: impl Fn() -> bool + Send + Sync + 'static,
         tasks: &Tasks,
     ) {
-        let (security, refusals) = (&self.config.cluster.security, self.refusals.clone());
+        let security = &self.config.cluster.security;
+        let refusals = self.refusals.clone();
         let acceptor = rpc::ClusterListener::new(listener, security, lanes, refusals);
         let facts = facts::service(self.info.name.clone(), self.instance, sites::find_unreadable);
-        let (router, stopped) = (router.add_service(facts), tasks.token());
+        let router = router.add_service(facts);
+        let stopped = tasks.token();
         tasks.spawn("cluster-listener", async move {
             if let Err(error) = rpc::serve_at(router, acceptor, stopped, CALLS_GRACE).await {
                 tracing::error!(%error, "the cluster listener failed");

@@ -38,7 +38,8 @@ pub(super) fn follow(
     tasks: &Tasks,
 ) -> watch::Receiver<Option<ModeStatus>> {
     let (show, shown) = watch::channel(None);
-    let (metrics, started) = (running.mode.clone(), clock::monotonic());
+    let metrics = running.mode.clone();
+    let started = clock::monotonic();
     tasks.spawn_until_stopped("mode", async move {
         let mut modes = ModeTracker::new(clock::unix_ms());
         let gauges = Mode::ALL.map(|mode| (mode, metrics.modes.with_label_values(&[mode.name()])));

@@ -38,7 +38,8 @@ pub(super) async fn run(
 ) -> Result<(), NodeError> {
     let metrics = IndexMetrics::new(&running.metrics)?;
     tokio::pin!(stop);
-    let (mut listener, mut pauses) = (Some(listener), RESTART_PAUSES);
+    let mut listener = Some(listener);
+    let mut pauses = RESTART_PAUSES;
     loop {
         let is_first = listener.is_some();
         let listening = match listener.take() {
@@ -81,7 +82,8 @@ async fn run_once(
     listener: TcpListener,
     mut stop: Pin<&mut impl Future<Output = ()>>,
 ) -> Result<(), NodeError> {
-    let (tasks, serving) = (Tasks::new(), Tasks::new());
+    let tasks = Tasks::new();
+    let serving = Tasks::new();
     let channels = Channels::new(running.config.cluster.security.clone());
     let config = running.super_config();
     auto::warn_if_not_replacing(&config);
@@ -112,7 +114,7 @@ async fn run_once(
     };
     running.set_ready(false, "stopping");
     running.history.wait_for_calls().await;
-    let failure = node.disk_failure().filter(|_| died);
+    let failure = if died { node.disk_failure() } else { None };
     node.shutdown().await;
     if !serving.shutdown(STOP_DEADLINE).await || !tasks.shutdown(STOP_DEADLINE).await {
         tracing::warn!("some tasks did not end in time");
@@ -127,7 +129,8 @@ async fn run_once(
 /// Publishes the super-node's status, and enables the control calls.
 fn enable_admin(running: &RunningMember, node: &Arc<SuperNode>, tasks: &Tasks) {
     let view = node.view();
-    let (for_mode, members) = (node.clone(), view.clone());
+    let for_mode = node.clone();
+    let members = view.clone();
     let observe = move || {
         let SuperStatus { leader, in_touch, .. } = for_mode.status();
         TierObservation {
@@ -136,7 +139,8 @@ fn enable_admin(running: &RunningMember, node: &Arc<SuperNode>, tasks: &Tasks) {
         }
     };
     let mode = mode::follow(running, observe, tasks);
-    let (for_status, members) = (node.clone(), view.clone());
+    let for_status = node.clone();
+    let members = view.clone();
     running.set_status(move |base| {
         let SuperStatus { applied, in_touch, .. } = for_status.status();
         let mut document = base.with_view(&members.borrow(), in_touch);

@@ -49,8 +49,10 @@ struct CountedObject {
 impl PinKeeper {
     /// Audits the pins of which this node is the auditor.
     pub(super) async fn keep_auditing(self: Arc<Self>) {
-        let (mut known, mut failed_since) = (Vec::new(), HashMap::new());
-        let (mut pause, mut last_audit) = (AUDIT_PAUSE_MIN, clock::monotonic());
+        let mut known = Vec::new();
+        let mut failed_since = HashMap::new();
+        let mut pause = AUDIT_PAUSE_MIN;
+        let mut last_audit = clock::monotonic();
         loop {
             tokio::time::sleep(TICK).await;
             if !self.parts.directory.has_pins() || !self.parts.directory.has_session_lease() {
@@ -82,12 +84,14 @@ impl PinKeeper {
     ) -> Result<bool, RpcError> {
         let records = self.list_own_audits(candidates);
         self.end_obsolete_builds(&records, failed_since).await?;
-        let (mut results, mut page) = (HashMap::new(), Vec::new());
+        let mut results = HashMap::new();
+        let mut page = Vec::new();
         for record in &records {
             if record.phase() != PinPhase::Complete {
                 continue;
             }
-            let (serial, copies) = (record.serial, record.copies as usize);
+            let serial = record.serial;
+            let copies = record.copies as usize;
             for pinned in self.parts.directory.read_pins(|pins| pins.objects(serial).to_vec()) {
                 page.push(AuditedObject { serial, copies, pinned });
                 if page.len() == PIN_PAGE_OBJECTS_MAX {
@@ -96,7 +100,8 @@ impl PinKeeper {
             }
         }
         self.audit_page(page, candidates, &mut results).await?;
-        let (mut has_changed, mut short_pins) = (false, 0_usize);
+        let mut has_changed = false;
+        let mut short_pins = 0_usize;
         for record in &records {
             let Some(mut health) = results.get(&record.serial).copied() else { continue };
             let checked = self.disconnected.lock().get(&record.serial).copied();
@@ -177,7 +182,8 @@ impl PinKeeper {
         objects: &[PinnedObject],
         copies: usize,
     ) -> Result<Vec<(PinnedObject, usize)>, RpcError> {
-        let (candidates, mut counts) = (self.list_candidates(), Vec::new());
+        let candidates = self.list_candidates();
+        let mut counts = Vec::new();
         for page in objects.chunks(PIN_PAGE_OBJECTS_MAX) {
             let page = page.iter().map(|it| AuditedObject { serial: 0, copies, pinned: *it });
             let counted = self.count_page(page.collect(), &candidates, KeepPurpose::Place).await?;
@@ -198,7 +204,8 @@ impl PinKeeper {
         };
         let surveys: Vec<_> = page.iter().map(begin).collect();
         let outcomes = self.run_surveys(surveys, candidates, purpose).await;
-        let (mut are_whole, mut lacking) = (Vec::new(), Vec::new());
+        let mut are_whole = Vec::new();
+        let mut lacking = Vec::new();
         for (object, outcome) in page.iter().zip(outcomes) {
             are_whole.push(outcome.is_surplus);
             if !outcome.is_surplus {
@@ -220,7 +227,8 @@ impl PinKeeper {
         mut lacking: Vec<(AuditedObject, Vec<NodeId>)>,
         candidates: &[KeeperCandidate],
     ) -> Result<Vec<CountedObject>, RpcError> {
-        let (directory, store) = (&self.parts.directory, &self.parts.store);
+        let directory = &self.parts.directory;
+        let store = &self.parts.store;
         let versions: Vec<_> =
             lacking.iter().map(|(it, _)| (it.pinned.key, it.pinned.object)).collect();
         let mut holders = directory.find_other_holders(&versions).await?;

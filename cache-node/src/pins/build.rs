@@ -69,7 +69,8 @@ impl PinKeeper {
     /// Builds a pin, and records the outcome in the index.
     pub(super) async fn run_build(self: Arc<Self>, build: PinBuild) {
         let Ok(_turn) = self.build_turns.acquire().await else { return };
-        let (built, serial) = (self.build_pin(&build).await, build.registration.serial);
+        let built = self.build_pin(&build).await;
+        let serial = build.registration.serial;
         self.protection.lock().await.captured.remove(&serial);
         match built {
             Ok(()) => tracing::info!(serial, requests = build.requests.len(), "built a pin"),
@@ -88,8 +89,11 @@ impl PinKeeper {
     }
 
     async fn build_pin(&self, build: &PinBuild) -> Result<(), PinBuildFailure> {
-        let (mut rest, mut pages, mut listed) = (&build.requests[..], 0, HashSet::new());
-        let (mut is_public, mut has_content) = (true, false);
+        let mut rest = &build.requests[..];
+        let mut pages = 0;
+        let mut listed = HashSet::new();
+        let mut is_public = true;
+        let mut has_content = false;
         let context = CaptureContext {
             serial: build.registration.serial,
             resolved: build.resolved.as_deref(),
@@ -128,8 +132,10 @@ impl PinKeeper {
         requests: &[NamedRequest],
     ) -> Result<Vec<CapturedRequest>, String> {
         let bytes_max = self.parts.store.usage().budget_bytes / BATCH_STORE_DIVISOR;
-        let (mut running, mut captured) = (FuturesUnordered::new(), BTreeMap::new());
-        let (mut begun, mut bytes) = (0, 0_u64);
+        let mut running = FuturesUnordered::new();
+        let mut captured = BTreeMap::new();
+        let mut begun = 0;
+        let mut bytes = 0_u64;
         loop {
             while begun < BATCH_REQUESTS_MAX
                 && running.len() < CONCURRENT_CAPTURES_MAX

@@ -74,7 +74,8 @@ impl PinCalls {
         let mut login = login;
         let spec = NameSpec { name, site, platforms, include, exclude };
         let expander = self.content.check_name(&spec, login.as_ref())?;
-        let (site, is_open) = (expander.site().name(), outage_readers == OutageReaders::Anyone);
+        let site = expander.site().name();
+        let is_open = outage_readers == OutageReaders::Anyone;
         call.authorize(Target::Site(site))?;
         if is_open {
             call.authorize_as(Verb::Sites, Target::Site(site))?;
@@ -104,7 +105,8 @@ impl PinCalls {
         let copies = copies.map_or_else(|| self.choose_copies(&quota), |copies| copies as usize);
         let sizes: Vec<_> = expansion.requests.iter().map(|it| it.bytes.unwrap_or(0)).collect();
         quota.check_pin(&sizes, copies)?;
-        let (serial, quota_bytes) = (registration.serial, quota.total_bytes());
+        let serial = registration.serial;
+        let quota_bytes = quota.total_bytes();
         description.resolved = expansion.resolved.clone().unwrap_or_default();
         description.sample_target = choose_sample(&description, &expansion);
         let sealer = &self.keeper.parts.sealer;
@@ -125,7 +127,8 @@ impl PinCalls {
         }
         tracing::info!(caller = call.caller(), serial, site, copies, is_open, "pinning");
         let invalid = Some(expansion.faults.len());
-        let (requests, resolved) = (expansion.requests, expansion.resolved);
+        let requests = expansion.requests;
+        let resolved = expansion.resolved;
         let build = PinBuild { copies, quota, requests, resolved, login, registration };
         self.content.tasks.spawn_until_stopped("pin-build", self.keeper.clone().run_build(build));
         calls::json(PinStatus { invalid, ..self.read_status(&id).await? })
@@ -154,7 +157,8 @@ impl PinCalls {
         copies: u32,
         call: &ControlCall,
     ) -> CallResult {
-        let (quota, serial) = (self.keeper.query_quota().await, record.serial);
+        let quota = self.keeper.query_quota().await;
+        let serial = record.serial;
         let objects = self.content.directory.read_pins(|pins| pins.objects(serial).to_vec());
         quota.check_pin(&objects.iter().map(|it| it.bytes).collect::<Vec<_>>(), copies as usize)?;
         let wanted = PinRecord { copies, ..record.clone() };

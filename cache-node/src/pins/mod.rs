@@ -230,7 +230,8 @@ impl PinKeeper {
 
     /// Keeps the mirror, the metrics and the set of protected objects in line with the index.
     async fn follow_index(self: Arc<Self>) {
-        let (mut swept_removals, mut counted_fingerprint) = (None, 0);
+        let mut swept_removals = None;
+        let mut counted_fingerprint = 0;
         loop {
             next_tick(TICK).await;
             let directory = &self.parts.directory;
@@ -253,12 +254,15 @@ impl PinKeeper {
 
     /// Keeps the mirror on disk up to date, also with refusals that no super-node has received.
     async fn keep_saving(self: Arc<Self>) {
-        let (mut pause, mut was_saved) = (TICK, true);
+        let mut pause = TICK;
+        let mut was_saved = true;
         loop {
             tokio::time::sleep(pause).await;
             let begun = clock::monotonic();
             let saved = self.parts.directory.save_pins().await;
-            if let Some(error) = saved.as_ref().err().filter(|_| was_saved) {
+            if let Some(error) = saved.as_ref().err()
+                && was_saved
+            {
                 tracing::warn!(%error, "the list of pins was not saved");
             }
             (pause, was_saved) = (TICK.max(clock::since(begun) * SAVE_PAUSE_FACTOR), saved.is_ok());
@@ -357,7 +361,8 @@ impl PinKeeper {
     }
 
     fn export_metrics(&self) {
-        let (metrics, counts) = (&self.parts.metrics, *self.counts.lock());
+        let metrics = &self.parts.metrics;
+        let counts = *self.counts.lock();
         for (gauge, value) in [
             (&metrics.building, counts.building),
             (&metrics.ready, counts.ready),

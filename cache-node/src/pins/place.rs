@@ -41,8 +41,11 @@ impl PinKeeper {
     /// Places all kept objects whenever the nodes change, and `unplaced` ones at once.
     /// The removal of a pin also starts a pass, since the remaining pins may want fewer copies.
     pub(super) async fn keep_placing(self: Arc<Self>) {
-        let (mut known, mut due_after, mut last_pass) = (None, PASS_INTERVAL, clock::monotonic());
-        let (mut known_removals, mut pass_time) = (0, Duration::ZERO);
+        let mut known = None;
+        let mut due_after = PASS_INTERVAL;
+        let mut last_pass = clock::monotonic();
+        let mut known_removals = 0;
+        let mut pass_time = Duration::ZERO;
         loop {
             tokio::time::sleep(TICK).await;
             let directory = &self.parts.directory;
@@ -56,7 +59,8 @@ impl PinKeeper {
             self.place_all(&unplaced).await;
             // The epoch also reveals a change that was undone since the last tick, such as a short
             // cordon. This node may have taken copies during it.
-            let (epoch, is_draining) = (directory.view().epoch, self.is_draining());
+            let epoch = directory.view().epoch;
+            let is_draining = self.is_draining();
             let nodes = Some((epoch, self.list_candidates()));
             let removals = directory.read_pins(PinMirror::removals);
             if std::mem::replace(&mut known_removals, removals) != removals {
@@ -80,7 +84,8 @@ impl PinKeeper {
     /// Waits until no copy of the objects is in progress. Returns the lowest number of copies on other
     /// nodes among the objects that this node cannot release; `None` if there are no such objects.
     pub(super) async fn place_all(&self, objects: &[StoredVersion]) -> Option<usize> {
-        let (mut fewest, mut stalled) = (None, HashSet::new());
+        let mut fewest = None;
+        let mut stalled = HashSet::new();
         for page in objects.chunks(PIN_PAGE_OBJECTS_MAX) {
             fewest =
                 self.place_page(page.to_vec(), &mut stalled).await.into_iter().chain(fewest).min();
@@ -95,7 +100,8 @@ impl PinKeeper {
         stalled: &mut HashSet<NodeId>,
     ) -> Option<usize> {
         let mut wait = CopyWait::begin(Backoff::new(FIRST_PAUSE, TICK));
-        let (mut requested, mut fewest) = (HashMap::new(), None);
+        let mut requested = HashMap::new();
+        let mut fewest = None;
         loop {
             let surveyed = self.survey_and_release(&objects, stalled).await;
             let (settled, open): (Vec<_>, Vec<_>) =
@@ -127,13 +133,15 @@ impl PinKeeper {
         objects: &[StoredVersion],
         stalled: &HashSet<NodeId>,
     ) -> Vec<SurveyedObject> {
-        let (directory, store) = (&self.parts.directory, &self.parts.store);
+        let directory = &self.parts.directory;
+        let store = &self.parts.store;
         let demands: Vec<PinDemand> = {
             let kept = objects.iter().filter(|(key, object)| store.is_protected(key, *object));
             let find = |(key, it): &StoredVersion| directory.read_pins(|p| p.find_demand(key, *it));
             kept.filter_map(find).collect()
         };
-        let (me, is_draining) = (directory.node_id(), self.is_draining());
+        let me = directory.node_id();
+        let is_draining = self.is_draining();
         let has_room = self.has_room_for_own_copies().await;
         let mut candidates = self.list_candidates();
         candidates.retain(|node| !stalled.contains(&node.id) && (node.id != me || has_room));
@@ -144,7 +152,8 @@ impl PinKeeper {
         let keys: Vec<_> = demands.iter().map(|demand| demand.pinned.key).collect();
         let ticket = self.protection.lock().await.ledger.begin_survey(keys);
         let outcomes = self.run_surveys(surveys, &candidates, KeepPurpose::Place).await;
-        let (mut protection, mut surplus) = (self.protection.lock().await, Vec::new());
+        let mut protection = self.protection.lock().await;
+        let mut surplus = Vec::new();
         for (PinDemand { pinned, .. }, outcome) in demands.iter().zip(&outcomes) {
             let is_valid = protection.ledger.end_survey(&pinned.key, ticket);
             if is_valid && outcome.is_surplus && !protection.is_captured(&pinned.key) {

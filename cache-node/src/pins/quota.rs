@@ -30,7 +30,8 @@ impl PinQuota {
 
     /// Checks a pin of objects with these sizes, where 0 stands for an unknown size.
     pub(super) fn check_pin(&self, sizes: &[u64], copies: usize) -> Result<(), ControlError> {
-        let (objects, nodes) = (sizes.len(), self.count_nodes());
+        let objects = sizes.len();
+        let nodes = self.count_nodes();
         if !(1..=PINNED_OBJECTS_MAX).contains(&(objects as u64)) {
             let remedy = format!("select 1 to {PINNED_OBJECTS_MAX} objects");
             return Err(ControlError::invalid(format!("the name has {objects} objects"), remedy));
@@ -46,7 +47,8 @@ impl PinQuota {
         let usable_bytes: u64 = self.shares.iter().map(|share| bytes.min(*share)).sum();
         let needed_bytes = bytes.saturating_mul(copies as u64);
         if needed_bytes > usable_bytes {
-            let (needed, usable) = (format_size(needed_bytes), format_size(usable_bytes));
+            let needed = format_size(needed_bytes);
+            let usable = format_size(usable_bytes);
             let message = format!(
                 "the pin needs {needed} for all its copies, and the quota has room for {usable}"
             );
@@ -62,7 +64,8 @@ impl PinQuota {
         if bytes <= bytes_max {
             return Ok(());
         }
-        let (size, size_max) = (format_size(bytes), format_size(bytes_max));
+        let size = format_size(bytes);
+        let size_max = format_size(bytes_max);
         let message = format!(
             "an object has {size}, and with copies = {copies} a pinned object may have {size_max}"
         );

@@ -97,7 +97,8 @@ impl PinCalls {
 
     /// Makes one attempt. `shoal pins` lists its error.
     async fn refetch(&self, record: &PinRecord) {
-        let (keeper, serial) = (&self.keeper, record.serial);
+        let keeper = &self.keeper;
+        let serial = record.serial;
         let description = open_description(&keeper.parts.sealer, record);
         // The first URL represents the whole content only if the pin has a digest or commit.
         if record.is_purged && description.resolved.is_empty() {
@@ -115,7 +116,7 @@ impl PinCalls {
             return;
         }
         let Ok(mut relisting) = keeper.begin_own_relisting(record).await else { return };
-        let required = first.filter(|_| record.is_purged);
+        let required = if record.is_purged { first } else { None };
         let resolved = Some(description.resolved.as_str()).filter(|it| !it.is_empty());
         let context =
             CaptureContext { serial: relisting.registration.serial, resolved, login: None };
@@ -198,7 +199,8 @@ impl PinCalls {
         plan: &RefetchPlan,
         mut requests: &[NamedRequest],
     ) -> Result<(), String> {
-        let (keeper, is_renewal) = (&self.keeper, is_disconnected(&relisting.wanted));
+        let keeper = &self.keeper;
+        let is_renewal = is_disconnected(&relisting.wanted);
         // New settings give the pinned responses new keys, so each needs a successor with its lookup key.
         let mut outdated: HashMap<ObjectKey, PinnedObject> =
             plan.missing.iter().filter(|_| is_renewal).map(|it| (it.lookup, *it)).collect();
@@ -206,7 +208,8 @@ impl PinCalls {
         while !requests.is_empty() {
             let captured = keeper.capture_batch(context, requests).await?;
             requests = &requests[captured.len()..];
-            let (mut objects, mut new) = (Vec::new(), Vec::new());
+            let mut objects = Vec::new();
+            let mut new = Vec::new();
             for request in captured {
                 relisting.wanted.is_public &= request.is_public;
                 let numbered = request.objects.iter().enumerate();

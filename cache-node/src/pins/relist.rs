@@ -38,7 +38,8 @@ impl PinKeeper {
         wanted: PinRecord,
         quota_bytes: Option<u64>,
     ) -> Result<PinRelisting, ControlError> {
-        let (registration, sealer) = (self.register_build()?, &self.parts.sealer);
+        let registration = self.register_build()?;
+        let sealer = &self.parts.sealer;
         let description = v1::PinDescription {
             is_automatic: quota_bytes.is_none(),
             ..open_description(sealer, &wanted)
@@ -148,7 +149,8 @@ impl PinKeeper {
         self: &Arc<Self>,
         PinRelisting { wanted, registration, .. }: &PinRelisting,
     ) {
-        let (directory, sealer) = (&self.parts.directory, &self.parts.sealer);
+        let directory = &self.parts.directory;
+        let sealer = &self.parts.sealer;
         let name = open_description(sealer, wanted).name;
         let mut newer: Vec<_> =
             directory.read_pins(|pins| pins.records().iter().cloned().collect());
@@ -180,7 +182,8 @@ impl PinKeeper {
         needed: usize,
     ) -> Result<(), PinBuildFailure> {
         let PinRelisting { wanted, registration, .. } = relisting;
-        let (directory, serial) = (&self.parts.directory, registration.serial);
+        let directory = &self.parts.directory;
+        let serial = registration.serial;
         directory.update_pins().await.map_err(|error| error.message)?;
         let fewest = self.wait_for_copies(relisting, needed).await?;
         directory.report_guests().await.map_err(|error| error.message)?;
@@ -211,7 +214,8 @@ impl PinKeeper {
         let copies = relisting.wanted.copies as usize;
         let mut fewest = copies;
         for page in relisting.objects.chunks(PIN_PAGE_OBJECTS_MAX) {
-            let (mut best, mut wait) = (0, CopyWait::begin(Backoff::new(TICK, TICK)));
+            let mut best = 0;
+            let mut wait = CopyWait::begin(Backoff::new(TICK, TICK));
             loop {
                 let counts =
                     self.count_copies(page, copies).await.map_err(|error| error.message)?;

@@ -53,7 +53,8 @@ impl PinKeeper {
 
     /// Returns once the index has this node's pins, or newer ones.
     async fn restore_until_current(self: &Arc<Self>, own: PinsVersion) {
-        let (begun, mut refused_attempts) = (clock::monotonic(), 0);
+        let begun = clock::monotonic();
+        let mut refused_attempts = 0;
         while refused_attempts < REFUSED_ATTEMPTS_MAX {
             tokio::time::sleep(ATTEMPT_PAUSE).await;
             if !self.parts.directory.has_session_lease() {
@@ -73,7 +74,8 @@ impl PinKeeper {
     }
 
     async fn compare_mirrors(&self, own: PinsVersion) -> PinRestoreStep {
-        let (view, me) = (self.parts.directory.view(), self.parts.directory.node_id());
+        let view = self.parts.directory.view();
+        let me = self.parts.directory.node_id();
         let others = view.nodes_up().map(|node| node.id).filter(|id| *id != me);
         let queries: Vec<_> = others
             .take(COMPARED_NODES_MAX)
@@ -86,8 +88,8 @@ impl PinKeeper {
     /// Returns false if the index has refused a pin.
     async fn restore_all(self: &Arc<Self>, step: PinRestoreStep) -> Result<bool, RpcError> {
         let indexed = self.parts.directory.read_indexed_pins().await?;
-        let (mut pins, mut is_done) =
-            (self.parts.directory.read_pins(PinMirror::list_complete), true);
+        let mut pins = self.parts.directory.read_pins(PinMirror::list_complete);
+        let mut is_done = true;
         // Skip pins that were sealed with another cluster secret: they match no objects here.
         pins.retain(|pin| !open_description(&self.parts.sealer, &pin.record).id.is_empty());
         if step == PinRestoreStep::Adopt {
@@ -136,7 +138,8 @@ fn lacks_purge_mark(indexed: &[PinRecord], record: &PinRecord) -> bool {
 
 /// PURE. The changes that add a pin and its flags to an index with these records.
 fn plan_changes(pin: &MirroredPin, indexed: &[PinRecord], builder_node_id: u64) -> Vec<Change> {
-    let (record, mut changes) = (&pin.record, Vec::new());
+    let record = &pin.record;
+    let mut changes = Vec::new();
     let known = indexed.iter().find(|it| it.serial == record.serial);
     let is_replaced = indexed.iter().any(|it| {
         (it.id_hash == record.id_hash && it.serial != record.serial)
@@ -155,12 +158,14 @@ fn plan_changes(pin: &MirroredPin, indexed: &[PinRecord], builder_node_id: u64) 
     }
     if is_obsolete || known.is_none_or(|it| it.phase() != PinPhase::Complete) {
         changes.push(Change::Begin(PinRecord { builder_node_id, ..record.clone() }));
-        for (number, page) in (0..).zip(pin.pages.iter().filter(|_| !record.is_purged)) {
-            changes.push(Change::AddPage(v1::PinPage {
-                serial: 0,
-                number,
-                objects: encode_page(page),
-            }));
+        if !record.is_purged {
+            for (number, page) in (0..).zip(pin.pages.iter()) {
+                changes.push(Change::AddPage(v1::PinPage {
+                    serial: 0,
+                    number,
+                    objects: encode_page(page),
+                }));
+            }
         }
         let is_public = record.is_public && !record.is_refused;
         changes.push(Change::Complete(v1::PinCompletion { is_public }));
@@ -215,7 +220,8 @@ mod tests {
         assert_eq!(plan(PinRecord { serial: 2, began_position: 6, ..plain.clone() }), []);
         let closed = Change::Complete(v1::PinCompletion { is_public: false });
         let older = PinRecord { serial: 2, began_position: 4, ..plain };
-        let (uncounted, refused) = (Change::Health(UNCOUNTED), Change::GuestsRefused(true));
+        let uncounted = Change::Health(UNCOUNTED);
+        let refused = Change::GuestsRefused(true);
         assert_eq!(
             plan(older),
             [Change::Begin(record.clone()), closed, uncounted, refused, purged]

@@ -34,7 +34,8 @@ impl pin_keeper_server::PinKeeper for PinKeeperService {
         &self,
         request: Request<v1::KeepRequest>,
     ) -> Result<Response<v1::KeepReply>, Status> {
-        let (request, directory) = (request.into_inner(), &self.0.parts.directory);
+        let request = request.into_inner();
+        let directory = &self.0.parts.directory;
         if request.pins_fingerprint != directory.pins_fingerprint() {
             directory.update_pins().await?;
         }
@@ -90,7 +91,8 @@ impl PinKeeper {
         objects: &[PinnedObject],
         purpose: KeepPurpose,
     ) -> Vec<KeepAnswer> {
-        let (directory, store) = (&self.parts.directory, &self.parts.store);
+        let directory = &self.parts.directory;
+        let store = &self.parts.store;
         // Removal lags behind a purge: a copy from before a new pin must not count for that pin.
         if purpose != KeepPurpose::Count {
             let keys = objects.iter().map(|it| it.key).filter(|key| store.locate(key).is_some());
@@ -109,7 +111,8 @@ impl PinKeeper {
         let mut protection = self.protection.lock().await;
         let (mut bytes, mut count) = store.protected_usage();
         let accepts_writes = store.refusal().borrow().is_none();
-        let (mut answers, mut arrived) = (Vec::new(), Vec::new());
+        let mut answers = Vec::new();
+        let mut arrived = Vec::new();
         for pinned @ PinnedObject { key, object, .. } in objects {
             answers.push(match () {
                 () if !directory.is_pinned(key, *object) => KeepAnswer::Pending,

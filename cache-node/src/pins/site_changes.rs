@@ -36,10 +36,13 @@ pub(super) fn choose_sample(pin: &PinDescription, expansion: &Expansion) -> Stri
 impl PinCalls {
     /// Checks each pin that this node audits: once at first, then whenever its site changes.
     pub(crate) async fn keep_checking_sites(self) {
-        let (mut checked, mut known, mut ticks) = (HashMap::new(), self.content.sites.get(), 0);
+        let mut checked = HashMap::new();
+        let mut known = self.content.sites.get();
+        let mut ticks = 0;
         loop {
             tokio::time::sleep(TICK).await;
-            let (directory, sites) = (&self.content.directory, self.content.sites.get());
+            let directory = &self.content.directory;
+            let sites = self.content.sites.get();
             ticks = REVISIT_TICKS.min(ticks + 1);
             let is_due = ticks == REVISIT_TICKS || !Arc::ptr_eq(&sites, &known);
             if is_due && directory.has_pins() && directory.has_session_lease() {
@@ -79,7 +82,8 @@ impl PinCalls {
         let is_excused = pin.selection.is_empty() && has_site;
         let Some(expander) = self.prepare_expander(record, &pin) else { return Some(is_excused) };
         let is_excused = is_excused && expander.site().has_client_host_in_keys();
-        let (fetcher, urls) = (&self.content.fetcher, self.list_urls(expander, pin).await);
+        let fetcher = &self.content.fetcher;
+        let urls = self.list_urls(expander, pin).await;
         if urls.iter().any(|url| url.check_allowed().is_err()) {
             return Some(false);
         }
@@ -103,10 +107,12 @@ impl PinCalls {
 
     /// The first URL of a pin, or all of them if path rules may treat them differently.
     async fn list_urls(&self, expander: Expander, pin: PinDescription) -> Vec<ResolvedUrl> {
-        let (site, first) = (Arc::clone(expander.site()), expander.first_url().cloned());
+        let site = Arc::clone(expander.site());
+        let first = expander.first_url().cloned();
         if matches!(expander.name(), ContentName::Prefix(_)) {
-            let (site, target) = (site.for_target(&pin.sample_target), pin.sample_target);
-            let listing = first.filter(|_| !target.is_empty());
+            let site = site.for_target(&pin.sample_target);
+            let target = pin.sample_target;
+            let listing = if target.is_empty() { None } else { first };
             return Vec::from_iter(listing.map(|listing| ResolvedUrl { site, target, ..listing }));
         }
         if site.has_rules_for_requests()

@@ -156,7 +156,8 @@ impl PrefetchCalls {
     }
 
     async fn query_prefetches(&self, query: PrefetchQuery) -> PrefetchList {
-        let (mut nodes, mut prefetches) = (self.content.connect_to_nodes(), Vec::new());
+        let mut nodes = self.content.connect_to_nodes();
+        let mut prefetches = Vec::new();
         let read = |document: &bytes::Bytes| serde_json::from_slice(document).ok();
         let subject = Subject::Prefetches(query);
         nodes.query(subject, |it| prefetches.extend(it.prefetches.iter().filter_map(read))).await;

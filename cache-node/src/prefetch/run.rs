@@ -128,7 +128,8 @@ impl PrefetchCalls {
         nodes: &[Member],
     ) -> Result<(), ControlError> {
         // Images share layers.
-        let (secret, mut sizes) = (self.content.secret.as_bytes(), HashMap::new());
+        let secret = self.content.secret.as_bytes();
+        let mut sizes = HashMap::new();
         for request in requests {
             sizes.extend(request.bytes.map(|bytes| (request.expected_key(secret), bytes)));
         }
@@ -142,7 +143,8 @@ impl PrefetchCalls {
         let budgets = replies.into_iter().map(|reply| reply.map_or(0, |it| it.budget_bytes));
         let too_small = budgets.zip(nodes).find(|(budget, _)| (1..bytes).contains(budget));
         let Some((budget, node)) = too_small else { return Ok(()) };
-        let (size, budget) = (format_size(bytes), format_size(budget));
+        let size = format_size(bytes);
+        let budget = format_size(budget);
         Err(ControlError::invalid(
             format!("the content has {size}, and the store of {} has room for {budget}", node.name),
             "select less content or other nodes, remove pins, or raise store.budget",
@@ -185,7 +187,8 @@ impl PrefetchCalls {
                 }
             };
             let (outcome, counted) = self.with_progress(plan, request, Some(node), fetch).await;
-            let ready = request.bytes.filter(|_| outcome.is_ok()).unwrap_or(0);
+            let ready = if outcome.is_ok() { request.bytes } else { None };
+            let ready = ready.unwrap_or(0);
             let outcome = outcome.map_err(|why| {
                 let secrets = &request.url.site.rights.credential_parameters;
                 let spelled = plan.urls.get(index).map(|url| redact_name(url, secrets));
@@ -210,7 +213,8 @@ impl PrefetchCalls {
         fetch: impl Future<Output = T>,
     ) -> (T, u64) {
         let (Some(bytes), Some(node)) = (request.bytes, node) else { return (fetch.await, 0) };
-        let (mut fetch, mut counted) = (Box::pin(fetch), 0);
+        let mut fetch = Box::pin(fetch);
+        let mut counted = 0;
         loop {
             let survey = async {
                 tokio::time::sleep(SURVEY_INTERVAL).await;
@@ -278,7 +282,8 @@ impl PrefetchCalls {
     async fn copy_key_to(&self, key: ObjectKey, node: &Member) -> Result<u64, String> {
         let gone = || "the called node has evicted or purged it; prefetch it again".to_owned();
         let object = self.content.store.locate(&key).ok_or_else(gone)?;
-        let (mut bytes, mut most_held) = (0, 0);
+        let mut bytes = 0;
+        let mut most_held = 0;
         let mut wait = CopyWait::begin(Backoff::new(COPY_PAUSE, SURVEY_INTERVAL));
         while !wait.is_stalled(COPY_SILENCE_MAX) {
             let chunks = self.count_chunks(node, key).await;

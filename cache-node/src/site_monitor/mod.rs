@@ -62,7 +62,8 @@ impl SiteMonitor {
 
     /// The current figures of the sites that have had traffic, by their names in metrics.
     pub(crate) fn list_figures(&self) -> BTreeMap<String, SiteFigures> {
-        let (windows, unsampled) = (self.windows.lock(), SiteWindow::default());
+        let windows = self.windows.lock();
+        let unsampled = SiteWindow::default();
         let mut sites = BTreeMap::new();
         for (name, counters) in self.metrics.list() {
             let Some(total) = read_counts(&counters) else { continue };

@@ -59,7 +59,8 @@ impl SiteWindow {
     }
 
     fn judge_origin(&self, period: TrafficCounts, has_new_errors: bool) -> OriginCondition {
-        let (errors, results) = (period.origin_errors, period.origin_results());
+        let errors = period.origin_errors;
+        let results = period.origin_results();
         let exceeds = |percent: u64| errors * 100 > results * percent;
         let is_failing = if self.is_failing {
             exceeds(RECOVERED_PERCENT)
@@ -108,7 +109,8 @@ mod tests {
     /// Plays phases of (steps, successes per step, errors per step). Returns the steps with an
     /// event, and the final figures.
     fn play(phases: &[(usize, u64, u64)]) -> (Vec<(usize, &'static str)>, SiteFigures) {
-        let (mut window, mut total) = (SiteWindow::default(), TrafficCounts::default());
+        let mut window = SiteWindow::default();
+        let mut total = TrafficCounts::default();
         let mut events = Vec::new();
         let steps = phases.iter().flat_map(|phase| std::iter::repeat_n(*phase, phase.0));
         for (step, (_, successes, errors)) in steps.enumerate() {

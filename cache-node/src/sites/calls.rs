@@ -53,7 +53,8 @@ impl TierCalls {
 
     pub(crate) async fn get(self, call: ControlCall) -> CallResult {
         let wanted = parse_number("revision", call.parameter("revision")?, u64::MAX)?;
-        let (table, name) = (self.read_sites().await?, call.name());
+        let table = self.read_sites().await?;
+        let name = call.name();
         let current = find(&table, name);
         match wanted.filter(|wanted| current.is_none_or(|site| site.position != *wanted)) {
             Some(revision) => Ok(site_to_json(&self.find_revision(name, revision).await?)),
@@ -202,7 +203,8 @@ impl SiteWrite {
     fn read_list(call: &ControlCall, expected: Option<u64>) -> Result<Vec<Self>, ControlError> {
         let SiteListBody { sites, .. } = call.parse_body()?;
         check_count(sites.len(), SITES_MAX, "sites")?;
-        let (mut wanted, mut faults) = (Vec::with_capacity(sites.len()), Vec::new());
+        let mut wanted = Vec::with_capacity(sites.len());
+        let mut faults = Vec::new();
         for mut site in sites {
             let name = site.get("name").and_then(Value::as_str).unwrap_or_default().to_owned();
             call.authorize(Target::Site(&name))?;
@@ -419,7 +421,8 @@ mod tests {
     use super::*;
 
     fn site(name: &str, definition: &'static str, position: u64) -> v1::SiteDefinition {
-        let (name, definition) = (name.to_owned(), definition.as_bytes().to_vec().into());
+        let name = name.to_owned();
+        let definition = definition.as_bytes().to_vec().into();
         v1::SiteDefinition { name, definition, position, ..Default::default() }
     }
 

@@ -42,7 +42,8 @@ pub(super) fn find_lost_change(
         put.remove(at);
     }
     let differs = !put.is_empty() || !drop.is_empty();
-    let (base, restored_revision) = (index.revision, applied.revision);
+    let base = index.revision;
+    let restored_revision = applied.revision;
     differs.then_some(v1::ChangeSites { base, put, drop, restored_revision, id: 0 })
 }
 

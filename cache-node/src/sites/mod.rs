@@ -184,7 +184,8 @@ impl SiteKeeper {
     }
 
     async fn write(&self) {
-        let (path, table) = (self.path.clone(), self.state.lock().table.clone());
+        let path = self.path.clone();
+        let table = self.state.lock().table.clone();
         if table.revision == 0 {
             return;
         }
@@ -224,7 +225,8 @@ impl SiteKeeper {
             return true;
         }
         let names: Vec<_> = pending.iter().map(|site| site.name.as_str()).collect();
-        let (names, put) = (names.join(", "), pending.iter().map(seed).collect());
+        let names = names.join(", ");
+        let put = pending.iter().map(seed).collect();
         let change = v1::ChangeSites { base, put, ..Default::default() };
         match commit_change(directory, history, "(a file)", &[], &change).await {
             Ok(reply) if !reply.refused => {

@@ -46,7 +46,8 @@ fn index_overrides_the_file() {
     );
     assert!(served.sites.find("old.test").is_none() && served.sites.find("new.test").is_some());
     let notices: Vec<_> = served.notices.into_iter().collect();
-    let (docs, gone) = ("docs".to_owned(), "gone".to_owned());
+    let docs = "docs".to_owned();
+    let gone = "gone".to_owned();
     let expected = [
         SiteNotice::Differs { site: docs, position: 7 },
         SiteNotice::Deleted { site: gone, position: 9 },

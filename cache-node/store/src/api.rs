@@ -70,7 +70,8 @@ impl Store {
             };
             let mut described = self.shared.find_cached_manifest(key, &found);
             if described.is_none() {
-                let (key, found) = (*key, found.clone());
+                let key = *key;
+                let found = found.clone();
                 let load = move |shared: &Arc<StoreState>| shared.load(&key, &found);
                 let loaded = self.shared.run("store-load", load).await.inspect_err(
                     |error| tracing::warn!(%key, %error, "a stored object could not be loaded"),
@@ -102,7 +103,8 @@ impl Store {
     /// [`StoreError::NotFound`] if this object is no longer stored under its key;
     /// [`StoreError::NoRoom`] if there is no room for longer headers.
     pub async fn refresh(&self, manifest: Manifest) -> Result<Arc<StoredObject>> {
-        let (head, length) = (manifest.head(), manifest.length());
+        let head = manifest.head();
+        let length = manifest.length();
         let more = |entry: TableEntry<'_>| {
             let charge_bytes = match entry.pieces_bytes() {
                 Some(pieces_bytes) => charge::for_outline(head, length) + pieces_bytes,

@@ -51,7 +51,8 @@ impl Disk {
         memory: MemoryCache,
     ) -> Self {
         let background = Tasks::new();
-        let (waiting, freeing) = (Mutex::default(), Mutex::default());
+        let waiting = Mutex::default();
+        let freeing = Mutex::default();
         Self { catalog, bodies, pack, memory, background, waiting, freeing }
     }
 
@@ -167,7 +168,8 @@ impl Body {
         let file = BodyFile::new(id, Arc::clone(&disk.bodies));
         let pin = budget.pin();
         pin.grow(bytes);
-        let (slot, pending_reclaim) = (OnceLock::new(), Mutex::new(None));
+        let slot = OnceLock::new();
+        let pending_reclaim = Mutex::new(None);
         Arc::new(Self { disk: Arc::clone(disk), file, slot, pin, pending_reclaim })
     }
 

@@ -25,7 +25,9 @@ pub(super) struct Budget {
 impl Budget {
     pub(super) fn new(limit_bytes: u64, gauge: IntGauge) -> Arc<Self> {
         let zero = || AtomicU64::new(0);
-        let (used_bytes, pinned_bytes, owed_bytes) = (zero(), zero(), zero());
+        let used_bytes = zero();
+        let pinned_bytes = zero();
+        let owed_bytes = zero();
         Arc::new(Self { limit_bytes, used_bytes, pinned_bytes, owed_bytes, gauge })
     }
 

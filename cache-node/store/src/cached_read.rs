@@ -64,7 +64,8 @@ impl StoredObject {
         index: u32,
         hash: ChunkHash,
     ) -> Option<(Bytes, ResponseSource)> {
-        let (disk, file) = (&self.shared.disk, self.body.id());
+        let disk = &self.shared.disk;
+        let file = self.body.id();
         if let Some(chunk) = disk.memory.chunk(file, index) {
             return Some((chunk, ResponseSource::Memory));
         }

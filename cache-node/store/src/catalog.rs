@@ -142,7 +142,9 @@ impl Catalog {
             let missing = || self.unusable(format!("column family {name} is missing"));
             db.cf_handle(name).ok_or_else(missing)
         };
-        let (records, manifests, bodies) = (find(RECORDS)?, find(MANIFESTS)?, find(BODIES)?);
+        let records = find(RECORDS)?;
+        let manifests = find(MANIFESTS)?;
+        let bodies = find(BODIES)?;
         Ok(work(db, &ColumnFamilies { records, manifests, bodies }))
     }
 

@@ -32,7 +32,8 @@ const RUNS_PER_BLOCK: u64 = 256;
 /// cannot be known in advance.
 pub(super) fn for_head(head: &ObjectHead) -> u64 {
     // The headers are measured in place, since copying them takes longer than all the rest.
-    let (site, labels) = (head.site.clone(), head.labels.clone());
+    let site = head.site.clone();
+    let labels = head.labels.clone();
     let others = v1::ObjectHead::from(&ObjectHead { headers: Vec::new(), site, labels, ..*head });
     let as_field = |bytes: usize| 1 + prost::length_delimiter_len(bytes) + bytes;
     let headers: usize = head.headers.iter().map(Message::encoded_len).map(as_field).sum();

@@ -41,7 +41,9 @@ pub(super) fn plan(
     }
     let chunks = chunk_count(length, chunk_size);
     let step_bytes = needed_bytes.max(cut_from_bytes / STEP_PART).max(length / STEPS_MAX);
-    let (mut first, mut freed_bytes, mut left_bytes) = (chunks, 0, 0);
+    let mut first = chunks;
+    let mut freed_bytes = 0;
+    let mut left_bytes = 0;
     for chunk in (0..chunks).rev().filter(|chunk| !absent.is_some_and(|it| it.has(*chunk))) {
         let bytes = charge::for_piece(chunk_length(length, chunk_size, chunk));
         if freed_bytes < step_bytes {

@@ -44,7 +44,8 @@ impl StoredObject {
 
     /// Records that a chunk is damaged, or drops the object. Blocks.
     pub(super) fn note_damage(&self, index: u32, reason: &str) {
-        let (shared, (key, file)) = (&self.shared, self.damage_key());
+        let shared = &self.shared;
+        let (key, file) = self.damage_key();
         if !shared.is_mendable(&key, file) {
             shared.drop_damaged(&key, file);
         } else if !lock(&shared.damaged).entry((key, file)).or_default().insert(index) {
@@ -60,7 +61,8 @@ impl StoredObject {
         let mend = move |shared: &Arc<StoreState>| {
             let file = &object.body.file;
             file.write_at(&data, object.offset(index)).and_then(|()| file.sync())?;
-            let (mut damaged, key) = (lock(&shared.damaged), object.damage_key());
+            let mut damaged = lock(&shared.damaged);
+            let key = object.damage_key();
             let mut chunks = damaged.remove(&key).unwrap_or_default();
             chunks.remove(&index);
             if !chunks.is_empty() {

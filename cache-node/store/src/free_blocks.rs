@@ -78,7 +78,8 @@ mod tests {
         ) {
             let mut free = FreeBlocks::default();
             free.add(0..BLOCKS);
-            let (mut is_used, mut taken) = ([false; BLOCKS as usize], Vec::<Range<u32>>::new());
+            let mut is_used = [false; BLOCKS as usize];
+            let mut taken = Vec::<Range<u32>>::new();
             for (length, returned) in steps {
                 let has_room = is_used.windows(length as usize).any(|run| !run.contains(&true));
                 let start = free.take(length);
@@ -87,7 +88,7 @@ mod tests {
                 for block in start.into_iter().flat_map(|start| start..start + length) {
                     prop_assert!(!std::mem::replace(&mut is_used[block as usize], true));
                 }
-                if let Some(index) = returned.filter(|_| !taken.is_empty()) {
+                if let Some(index) = returned && !taken.is_empty() {
                     let run = taken.swap_remove(index % taken.len());
                     run.clone().for_each(|block| is_used[block as usize] = false);
                     free.add(run);

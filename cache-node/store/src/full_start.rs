@@ -43,7 +43,8 @@ impl Evictions {
         };
         let wanted_bytes =
             space(dir).map_or(UNKNOWN_RESERVE_BYTES, |space| reserve_bytes(space.size_bytes));
-        let (had_files, mut freed_bytes) = (!left.is_empty(), 0);
+        let had_files = !left.is_empty();
+        let mut freed_bytes = 0;
         while freed_bytes <= wanted_bytes
             && let Some((file, bytes)) = left.pop()
         {

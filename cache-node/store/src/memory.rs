@@ -51,7 +51,8 @@ impl CachedManifest {
     pub(super) fn new(manifest: Manifest) -> Arc<Self> {
         // The manifest remembers this id, so that no request has to compute it.
         manifest.id();
-        let (object_id, note) = (manifest.object_id(), OnceLock::new());
+        let object_id = manifest.object_id();
+        let note = OnceLock::new();
         Arc::new(Self { manifest: Arc::new(manifest), object_id, note })
     }
 

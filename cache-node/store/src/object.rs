@@ -144,7 +144,8 @@ impl StoredObject {
         if manifest.chunk_count() < 2 || self.is_memory_short() {
             return None;
         }
-        let (memory, file) = (&self.shared.disk.memory, self.body.id());
+        let memory = &self.shared.disk.memory;
+        let file = self.body.id();
         if let Some(pages) = memory.pages(file, index) {
             return Some(pages);
         }

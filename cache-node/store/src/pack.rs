@@ -92,7 +92,8 @@ impl Pack {
     pub(super) fn free_all_except(&self, mut used: Vec<Slot>) {
         let Some(file) = self.file.as_ref().filter(|file| is_suitable(file)) else { return };
         used.sort_unstable();
-        let (mut space, mut start) = (lock(&self.space), NonZeroU32::MIN.get());
+        let mut space = lock(&self.space);
+        let mut start = NonZeroU32::MIN.get();
         for slot in used {
             let gap = start..slot.blocks().start;
             start = slot.blocks().end;
@@ -125,7 +126,8 @@ impl Pack {
     }
 
     fn take_slot(&self, length: u64) -> Option<Slot> {
-        let (blocks, mut space) = (Slot::count_blocks(length)?, lock(&self.space));
+        let blocks = Slot::count_blocks(length)?;
+        let mut space = lock(&self.space);
         let start = space.spare.take(blocks).or_else(|| space.holes.take(blocks))?;
         Slot::new(start, length)
     }

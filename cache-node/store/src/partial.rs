@@ -102,8 +102,8 @@ impl Store {
     pub fn begin_borrowed(&self, head: ObjectHead) -> Result<Arc<PartialObject>> {
         // If the owner refuses the object, this disk must take it.
         self.shared.check_health(head.key)?;
-        let (written, nothing) =
-            (WrittenChunks::new(&head)?, self.shared.budget.empty_reservation());
+        let written = WrittenChunks::new(&head)?;
+        let nothing = self.shared.budget.empty_reservation();
         let partial = PartialObject::new(&self.shared, head, written, nothing, None)?;
         lock(&partial.state).borrowed = Some(BTreeMap::new());
         Ok(partial)
@@ -135,8 +135,8 @@ impl Store {
         head: ObjectHead,
         error: &StoreError,
     ) -> Result<Arc<PartialObject>> {
-        let (written, nothing) =
-            (WrittenChunks::new(&head)?, self.shared.budget.empty_reservation());
+        let written = WrittenChunks::new(&head)?;
+        let nothing = self.shared.budget.empty_reservation();
         let partial = PartialObject::new(&self.shared, head, written, nothing, None)?;
         partial.stop_storing(error);
         Ok(partial)
@@ -237,7 +237,8 @@ impl PartialObject {
         match self.put_once(index, data.clone(), hash).await {
             Err(error) if error.is_disk_full() => {
                 let is_new = *lock(&self.file) == FileState::NotCreated;
-                let needed_bytes = self.head.length.filter(|_| is_new).unwrap_or(data.len() as u64);
+                let reserved_length = if is_new { self.head.length } else { None };
+                let needed_bytes = reserved_length.unwrap_or(data.len() as u64);
                 self.shared.free_disk_space(needed_bytes).await?;
                 self.put_once(index, data, hash).await
             }
@@ -281,7 +282,10 @@ impl PartialObject {
         let (inline, done) = {
             let state = lock(&self.state);
             let borrowed = state.borrowed.as_ref().and_then(|chunks| chunks.get(&index));
-            (borrowed.or(state.inline.as_ref().filter(|_| index == 0)).cloned(), state.done.clone())
+            (
+                borrowed.or(if index == 0 { state.inline.as_ref() } else { None }).cloned(),
+                state.done.clone(),
+            )
         };
         if let Some(held) = inline.or_else(|| self.passing.chunk(index)) {
             return Ok(held);
@@ -393,7 +397,8 @@ impl PartialObject {
             }
             if length == 0 { Some(Bytes::new()) } else { state.inline.clone() }
         };
-        let (shared, body) = (Arc::clone(&self.shared), Arc::clone(&self.body));
+        let shared = Arc::clone(&self.shared);
+        let body = Arc::clone(&self.body);
         let described = CachedManifest::new(self.manifest(length)?);
         if space == DiskSpace::Unknown {
             shared.check_disk(inline.as_ref().map_or(0, |body| body.len() as u64))?;

@@ -60,7 +60,8 @@ impl ViewChanges {
         parts: Vec<v1::ViewChange>,
     ) -> Result<ClusterView, WireError> {
         let Some(last) = parts.last() else { return Ok(view.clone()) };
-        let (position, count) = (last.members_position, last.members_count as usize);
+        let position = last.members_position;
+        let count = last.members_count as usize;
         let newer = last.epoch >= view.epoch;
         let voters: BTreeSet<NodeId> = if newer {
             last.voter_node_ids.iter().copied().map(NodeId).collect()
@@ -155,7 +156,8 @@ mod tests {
 
     #[test]
     fn members_are_added_updated_and_removed() {
-        let (mut changes, mut view) = (ViewChanges::default(), ClusterView::default());
+        let mut changes = ViewChanges::default();
+        let mut view = ClusterView::default();
         let first = v1::ViewChange { from_scratch: true, ..change(3, &[5, 1, 3], 3) };
         apply_change(&mut changes, &mut view, first);
         assert_eq!(ids(&view), [(1, true), (3, true), (5, true)]);
@@ -169,8 +171,10 @@ mod tests {
 
     #[test]
     fn change_is_applied_after_its_last_part() {
-        let (mut changes, mut view) = (ViewChanges::default(), ClusterView::default());
-        let (scratch, more) = (true, true);
+        let mut changes = ViewChanges::default();
+        let mut view = ClusterView::default();
+        let scratch = true;
+        let more = true;
         let part = v1::ViewChange { from_scratch: scratch, continues: more, ..change(3, &[1], 2) };
         assert_eq!(changes.add_part(&view, part).unwrap(), None);
         apply_change(
@@ -183,7 +187,8 @@ mod tests {
 
     #[test]
     fn change_from_lagging_super_node_is_ignored() {
-        let (mut changes, mut view) = (ViewChanges::default(), ClusterView::default());
+        let mut changes = ViewChanges::default();
+        let mut view = ClusterView::default();
         let first = v1::ViewChange { from_scratch: true, ..change(9, &[1, 2], 2) };
         apply_change(&mut changes, &mut view, first);
         apply_change(
@@ -196,7 +201,8 @@ mod tests {
 
     #[test]
     fn missed_change_is_detected() {
-        let (mut changes, mut view) = (ViewChanges::default(), ClusterView::default());
+        let mut changes = ViewChanges::default();
+        let mut view = ClusterView::default();
         let first = v1::ViewChange { from_scratch: true, ..change(3, &[1, 2], 2) };
         apply_change(&mut changes, &mut view, first);
         let error = changes.add_part(&view, change(9, &[4], 4)).unwrap_err();
@@ -205,7 +211,8 @@ mod tests {
 
     #[test]
     fn only_listed_super_nodes_become_voters() {
-        let (mut changes, mut view) = (ViewChanges::default(), ClusterView::default());
+        let mut changes = ViewChanges::default();
+        let mut view = ClusterView::default();
         let mut first = v1::ViewChange { from_scratch: true, ..change(3, &[1, 2, 3], 3) };
         for member in &mut first.members[..2] {
             member.info.as_mut().unwrap().role = v1::Role::Super.into();

@@ -154,7 +154,9 @@ mod tests {
 
     #[test]
     fn nodes_own_equal_shares_and_a_new_node_moves_only_its_own() {
-        let (before, after, mut counts) = (build_view(11), build_view(12), [0; 12]);
+        let before = build_view(11);
+        let after = build_view(12);
+        let mut counts = [0; 12];
         for key in list_keys() {
             let [old, new] = [&before, &after].map(|view| find_owner(view, &key).unwrap().id.0);
             assert!(new == old || new == 12);

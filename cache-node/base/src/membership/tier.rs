@@ -125,7 +125,8 @@ impl FromStr for TierId {
         let invalid = || format!("{text:?} is not a tier id; expected two numbers");
         let mut words = text.split_whitespace();
         let mut number = || words.next().and_then(|word| word.parse().ok()).ok_or_else(invalid);
-        let (founded_us, generation) = (number()?, number()?);
+        let founded_us = number()?;
+        let generation = number()?;
         let replaces_lost = words.next() == Some(REPLACES_LOST);
         let lost_us = words.next().and_then(|word| word.parse().ok()).unwrap_or_default();
         Ok(Self { founded_us, generation, replaces_lost, lost_us })
@@ -156,7 +157,9 @@ mod tests {
 
     #[test]
     fn node_follows_only_its_own_tier_or_its_replacement() {
-        let (first, stray, next) = (tier(100, false), tier(200, false), tier(300, true));
+        let first = tier(100, false);
+        let stray = tier(200, false);
+        let next = tier(300, true);
         assert_eq!(stray.admits(None, 0), Ok(()), "it has never followed any");
         assert_eq!(first.admits(Some(&first), 90), Ok(()));
         assert_eq!(stray.admits(Some(&first), 90), Err(TierMismatch::Another));

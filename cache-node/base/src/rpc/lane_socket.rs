@@ -94,7 +94,8 @@ pub struct LaneSocket {
 
 impl LaneSocket {
     pub(super) fn new(stream: MemberSocket) -> Self {
-        let (record, expected) = (RecordPosition::default(), ReceiveWatermark::default());
+        let record = RecordPosition::default();
+        let expected = ReceiveWatermark::default();
         Self { stream, record, expected, mark: 1 }
     }
 }
@@ -171,14 +172,16 @@ mod tests {
         for (texts, is_exact) in [(full, true), ([16, 0, 9_000], false)] {
             for step in [1, 3, 1_448, 20_000] {
                 let wire = texts.map(encode_record).concat();
-                let (mut position, mut sent) = (RecordPosition::default(), 0);
+                let mut position = RecordPosition::default();
+                let mut sent = 0;
                 for packet in wire.chunks(step) {
                     let ends = texts.iter().scan(0, |end, text| {
                         *end += text + RECORD_OVERHEAD_BYTES_MIN;
                         Some((*end, *text))
                     });
                     let expected = ends.filter(|(end, _)| *end > sent).map(|(_, text)| text).sum();
-                    let (mark, rest) = (position.choose_mark(expected), wire.len() - sent);
+                    let mark = position.choose_mark(expected);
+                    let rest = wire.len() - sent;
                     assert!(mark == rest || (mark < rest && !is_exact), "{mark} of {rest}");
                     position.advance(packet);
                     sent += packet.len();
@@ -194,8 +197,10 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let stream = MemberSocket::new(stream, 0);
-        let (mut socket, mut other) = (LaneSocket::new(stream), listener.accept().await.unwrap().0);
-        let (record, mut buffer) = (encode_record(16), [0; 64]);
+        let mut socket = LaneSocket::new(stream);
+        let mut other = listener.accept().await.unwrap().0;
+        let record = encode_record(16);
+        let mut buffer = [0; 64];
         socket.expected.set_expected_bytes(10_000);
         assert!(socket.read(&mut buffer).now_or_never().is_none());
         assert_eq!(socket.mark, 10_000 + RECORD_OVERHEAD_BYTES_MIN);

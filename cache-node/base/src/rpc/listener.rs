@@ -68,7 +68,8 @@ pub async fn serve_at(
     grace: Duration,
 ) -> Result<(), tonic::transport::Error> {
     let ClusterListener { listener, security, lanes, refusals } = cluster_listener;
-    let (tasks, runtime) = (Tasks::new(), Handle::current());
+    let tasks = Tasks::new();
+    let runtime = Handle::current();
     let stopped = stop.clone().cancelled_owned();
     let serving = async {
         let Security::Mutual(member) = security else {
@@ -142,7 +143,8 @@ impl Acceptor {
             Err(error) => {
                 tracing::debug!(%error, "a TLS handshake failed");
                 if let (Some(refused), Ok(peer)) = (CertificateRefusal::find(&error), peer) {
-                    let (peer, files) = (peer.ip().to_string(), &self.member.files);
+                    let peer = peer.ip().to_string();
+                    let files = &self.member.files;
                     self.refusals.record_tls_failure(&peer, refused, files);
                 }
                 return None;
@@ -153,7 +155,8 @@ impl Acceptor {
         if !session.alpn_protocol().is_some_and(|agreed| of_lanes.contains(&agreed)) {
             return Some(stream);
         }
-        let (lanes, permit) = (self.lanes?, self.permits.try_acquire_owned().ok()?);
+        let lanes = self.lanes?;
+        let permit = self.permits.try_acquire_owned().ok()?;
         enable_keep_alive(stream.get_ref().0.tcp());
         let lane = lanes.serve(Lane::new(stream, self.refusals), self.stop);
         self.tasks.spawn_until_stopped("lane", async move {

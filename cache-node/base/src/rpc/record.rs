@@ -108,7 +108,8 @@ impl Side {
             Self::Called(refusals) => {
                 let path = request.uri().path();
                 let method = path.get(..METHOD_BYTES_MAX.min(path.len())).unwrap_or_default();
-                let (method, caller) = (method.to_owned(), caller_name(request.extensions()));
+                let method = method.to_owned();
+                let caller = caller_name(request.extensions());
                 let trace = Trace::from_member_call(request.headers());
                 let span = trace.map(|trace| call_span(&trace, &method, SpanKind::Server, &caller));
                 CallRecord { span, refusals: Some((refusals.clone(), caller, method)) }

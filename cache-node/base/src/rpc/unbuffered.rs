@@ -82,7 +82,7 @@ impl<M: Message> HttpBody for UnbufferedBody<M> {
 
 fn encode_with_prefix(message: &impl Message) -> Result<Bytes, Status> {
     let length = message.encoded_len();
-    let prefix = u32::try_from(length).ok().filter(|_| length <= MESSAGE_BYTES_MAX);
+    let prefix = if length <= MESSAGE_BYTES_MAX { u32::try_from(length).ok() } else { None };
     let too_long = || format!("a message has {length} bytes; the limit is {MESSAGE_BYTES_MAX}");
     let prefix = prefix.ok_or_else(|| Status::out_of_range(too_long()))?;
     let mut data = Vec::with_capacity(PREFIX_BYTES + length);

@@ -25,7 +25,8 @@ struct Section<'a> {
 
 /// Parses all certificates; there is at least one.
 pub(super) fn certificates(bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, LocatedFault> {
-    let (mut found, mut at) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut at = 0;
     while let Some(section) = next_section(bytes, &mut at)? {
         if section.label == b"CERTIFICATE" {
             let der = CertificateDer::from_pem_slice(section.text);
@@ -80,7 +81,10 @@ fn check_length(der: &[u8]) -> Option<()> {
         0..=127 => usize::from(*first),
         count => {
             let count = usize::from(count & 0x7f);
-            let length = rest.get(..count).filter(|_| count <= 4)?;
+            let length = rest.get(..count)?;
+            if count > 4 {
+                return None;
+            }
             length.iter().fold(0, |sum, byte| (sum << 8) | usize::from(*byte)) + count
         }
     };

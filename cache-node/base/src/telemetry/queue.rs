@@ -141,7 +141,8 @@ mod tests {
         end(2 * BATCH_MAX + 5);
         assert_eq!(metrics.spans_lost.get(), 5);
 
-        let (receiver, stop) = (FakeCollector::default(), CancellationToken::new());
+        let receiver = FakeCollector::default();
+        let stop = CancellationToken::new();
         let tasks = crate::tasks::Tasks::new();
         tasks.spawn("spans", export(spans, receiver.clone(), metrics.clone(), stop.clone()));
         let took = || receiver.accepted_spans.load(Ordering::Relaxed);

@@ -48,7 +48,8 @@ pub fn read(text: &str) -> Vec<CacheStatusEntry> {
 
 /// Splits a text at `separator`, except within quotes.
 fn split(text: &str, separator: char) -> impl Iterator<Item = &str> {
-    let (mut quoted, mut escaped) = (false, false);
+    let mut quoted = false;
+    let mut escaped = false;
     text.split(move |c: char| {
         let ends = c == separator && !quoted;
         quoted ^= c == '"' && !escaped;
@@ -94,7 +95,8 @@ fn parse_value(text: &str) -> Option<String> {
         let is_valid = |c: char| plain(c) || (c == '=' && text.starts_with(':'));
         return (!text.is_empty() && text.chars().all(is_valid)).then(|| text.to_owned());
     };
-    let (mut read, mut escaped) = (String::new(), false);
+    let mut read = String::new();
+    let mut escaped = false;
     for c in quoted.strip_suffix('"')?.chars() {
         match c {
             '\\' if !escaped => escaped = true,

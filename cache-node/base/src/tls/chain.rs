@@ -62,7 +62,8 @@ fn find_issuer(certificate: &[u8], others: &[CertificateDer<'_>]) -> Option<usiz
 /// certificates are ignored: clients bypass an expired cross-signature with a root of their own.
 pub(super) fn read_chain_lifetime(chain: &[CertificateDer<'_>]) -> Option<(i64, i64)> {
     let (leaf, others) = chain.split_first()?;
-    let (own, name) = (lifetime(leaf)?, read_issued_names(leaf).map(|(_, issuer)| issuer));
+    let own = lifetime(leaf)?;
+    let name = read_issued_names(leaf).map(|(_, issuer)| issuer);
     let issuers = others.iter().filter(|der| {
         parse_x509(der).is_some_and(|it| Some(it.subject().as_raw()) == name.as_deref())
     });

@@ -52,7 +52,8 @@ fn build_caller_verifier(roots: Arc<rustls::RootCertStore>) -> Option<Arc<dyn Cl
 }
 
 fn refusals(pem: &Pem, name: &str, now: UnixTime) -> Result<BTreeSet<String>, IdentityError> {
-    let (roots, chain) = (pem.roots()?, pem.chain()?);
+    let roots = pem.roots()?;
+    let chain = pem.chain()?;
     let Some((leaf, intermediates)) = chain.split_first() else { return Ok(BTreeSet::new()) };
     let callers = build_caller_verifier(roots.clone()).ok_or_else(|| pem.invalid_ca())?;
     let servers = WebPkiServerVerifier::builder_with_provider(roots, provider()).build();
@@ -79,7 +80,8 @@ fn describe_fault(
     expected: &str,
     name: &str,
 ) -> String {
-    let (cert, ca) = (pem.cert.path().display(), pem.ca.path().display());
+    let cert = pem.cert.path().display();
+    let ca = pem.ca.path().display();
     let reason = match error {
         rustls::Error::InvalidCertificate(error) => CertificateFault::from_error(error),
         _ => CertificateFault::Other,

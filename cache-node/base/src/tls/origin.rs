@@ -46,7 +46,8 @@ impl OriginVerifier {
         name: &ServerName<'_>,
         now: UnixTime,
     ) -> Result<(), rustls::Error> {
-        let (parsed, all) = (ParsedCertificate::try_from(leaf)?, self.algorithms.all);
+        let parsed = ParsedCertificate::try_from(leaf)?;
+        let all = self.algorithms.all;
         if self.is_anchor(leaf) {
             check_validity_and_purpose(leaf, now)?;
         } else {
@@ -253,8 +254,10 @@ mod tests {
 
     #[tokio::test]
     async fn an_anchor_needs_its_key_and_keeps_its_constraints() {
-        let (key, other_key) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
-        let (own, other) = (issue(&key, |_| {}), issue(&other_key, |_| {}));
+        let key = KeyPair::generate().unwrap();
+        let other_key = KeyPair::generate().unwrap();
+        let own = issue(&key, |_| {});
+        let other = issue(&other_key, |_| {});
         assert_handshake(&own, &own, &other_key, "BadSignature").await;
         assert_handshake(&own, &other, &other_key, "self-signed and not trusted").await;
         let constrained = issue(&key, |it| {

@@ -42,7 +42,8 @@ pub(super) fn pair_files(
 ) -> PairedFiles {
     let mut paired = PairedFiles::default();
     paired.errors.extend(files.values().filter_map(|file| file.as_ref().err().cloned()));
-    let (mut chains, mut keys) = (Vec::new(), Vec::new());
+    let mut chains = Vec::new();
+    let mut keys = Vec::new();
     for file in files.values().flatten() {
         chains.extend(paired.report_damage(file, file.certificates()).map(|chain| (file, chain)));
         keys.extend(paired.read_key(file).map(|public| (public, file)));
@@ -196,7 +197,8 @@ impl PairedFiles {
         all.retain(|(_, it)| seen.insert(it.leaf().to_vec()));
         all.sort_by_key(|(_, it)| Reverse(expiry(it)));
         if all.len() > CERTIFICATES_MAX {
-            let (path, count) = (directory.display(), all.len());
+            let path = directory.display();
+            let count = all.len();
             self.errors.push(format!(
                 "{path} has {count} certificates; only the {CERTIFICATES_MAX} that expire last are used"
             ));

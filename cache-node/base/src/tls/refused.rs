@@ -101,7 +101,8 @@ impl CertificateFault {
 impl CertificateRefusal {
     /// Describes the failure with the files to check and the remedy.
     pub fn describe(self, files: &TlsFiles) -> String {
-        let (cert, ca) = (files.cert.display(), files.ca.display());
+        let cert = files.cert.display();
+        let ca = files.ca.display();
         let (words, remedy) = self.reason.explain();
         if self.is_ours {
             format!("cluster.tls.cert {cert} is refused there: the certificate {words}; {remedy}")

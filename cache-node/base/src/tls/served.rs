@@ -56,7 +56,8 @@ struct CertificateResolver(Current<CertificateSet>);
 
 impl ResolvesServerCert for CertificateResolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let (set, now) = (self.0.get(), Duration::from_millis(clock::wall_ms()));
+        let set = self.0.get();
+        let now = Duration::from_millis(clock::wall_ms());
         let selected = set.select(hello.server_name(), hello.signature_schemes(), now)?;
         Some(Arc::clone(&selected.certified))
     }
@@ -102,7 +103,8 @@ impl ServedTls {
         directory: Option<&Path>,
         protocols: &[&[u8]],
     ) -> Result<Self, ServedError> {
-        let (mut files, mut paired) = (DirectoryFiles::new(), PairedFiles::default());
+        let mut files = DirectoryFiles::new();
+        let mut paired = PairedFiles::default();
         if let Some(directory) = directory {
             files = read_directory(directory);
             paired = pair_files(directory, &files, default.as_deref(), &paired.listed);
@@ -131,7 +133,8 @@ impl ServedTls {
 
     /// The validity of the certificate in use that most needs renewal, in Unix seconds.
     pub fn lifetime(&self) -> Option<(i64, i64)> {
-        let (set, now) = (self.resolver.0.get(), Duration::from_millis(clock::wall_ms()));
+        let set = self.resolver.0.get();
+        let now = Duration::from_millis(clock::wall_ms());
         let all = set.default.iter().chain(set.list_in_use(now));
         let now_s = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
         all.filter_map(|certificate| certificate.lifetime).min_by_key(|it| rank_renewal(*it, now_s))
@@ -167,7 +170,8 @@ impl ServedTls {
     /// # Errors
     /// When nothing has changed and files cannot be used. Their previous certificates stay in use.
     pub fn reload(&self) -> Result<bool, ServedError> {
-        let (before, mut errors) = (self.resolver.0.get(), Vec::new());
+        let before = self.resolver.0.get();
+        let mut errors = Vec::new();
         let default = before.default.as_ref().map(|previous| {
             ServedCertificate::load(&previous.files(), Some(previous)).unwrap_or_else(|error| {
                 errors.push(error.0);

@@ -69,7 +69,9 @@ pub(super) fn list_entries(directory: &Path) -> Result<Vec<PathBuf>, ServedError
 
 /// Reads the files that may have certificates or keys, level by level.
 pub(super) fn read_directory(directory: &Path) -> DirectoryFiles {
-    let (mut files, mut entries, mut bytes) = (DirectoryFiles::new(), 0_usize, 0_usize);
+    let mut files = DirectoryFiles::new();
+    let mut entries = 0_usize;
+    let mut bytes = 0_usize;
     let mut folders = VecDeque::from([(directory.to_owned(), 0_usize)]);
     while let Some((folder, level)) = folders.pop_front() {
         let paths = list_entries(&folder).unwrap_or_else(|error| {
@@ -138,7 +140,8 @@ impl ServedCertificate {
         files: &CertificateFiles,
         previous: Option<&Arc<Self>>,
     ) -> Result<Arc<Self>, ServedError> {
-        let (cert, key) = (SecretFile::read(&files.cert)?, SecretFile::read(&files.key)?);
+        let cert = SecretFile::read(&files.cert)?;
+        let key = SecretFile::read(&files.key)?;
         match previous.filter(|previous| previous.cert == cert && previous.key == key) {
             Some(unchanged) => Ok(Arc::clone(unchanged)),
             None => Self::parse(cert, key).map(Arc::new),
@@ -147,7 +150,8 @@ impl ServedCertificate {
 
     pub(super) fn parse(cert: SecretFile, key: SecretFile) -> Result<Self, ServedError> {
         let certified = certify_key(cert.certificates()?, key.private_key()?).map_err(|fault| {
-            let (cert, key) = (cert.path().display(), key.path().display());
+            let cert = cert.path().display();
+            let key = key.path().display();
             ServedError(format!("{cert} and {key} {fault}; {FILES_EXPECTED}"))
         })?;
         let lifetime = read_chain_lifetime(&certified.cert);

@@ -82,9 +82,12 @@ impl CertificateSet {
         schemes: &[SignatureScheme],
         now: Duration,
     ) -> Option<&Arc<ServedCertificate>> {
-        let Some(host) = host.filter(|_| !self.listed.is_empty()) else {
+        let Some(host) = host else {
             return self.default.as_ref();
         };
+        if self.listed.is_empty() {
+            return self.default.as_ref();
+        }
         let host = host.trim_end_matches('.').to_ascii_lowercase();
         let named = self.find_named(&host);
         let candidates = || named.into_iter().flatten();

@@ -38,7 +38,10 @@ fn parse_parent(parent: &str) -> Option<(TraceId, SpanId, TraceFlags)> {
         let digits = |byte: u8| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte);
         parts.next().filter(|part| part.len() == length && part.bytes().all(digits))
     };
-    let (version, trace, span, flags) = (hex(2)?, hex(32)?, hex(16)?, hex(2)?);
+    let version = hex(2)?;
+    let trace = hex(32)?;
+    let span = hex(16)?;
+    let flags = hex(2)?;
     // Later versions may append fields.
     if version == "ff" || (version == "00" && parts.next().is_some()) {
         return None;
@@ -63,7 +66,8 @@ pub(super) fn format(context: &SpanContext) -> (String, String) {
     if !context.is_valid() {
         return (String::new(), String::new());
     }
-    let (trace, span) = (context.trace_id(), context.span_id());
+    let trace = context.trace_id();
+    let span = context.span_id();
     let flags = (context.trace_flags() & TraceFlags::SAMPLED).to_u8();
     (format!("00-{trace}-{span}-{flags:02x}"), context.trace_state().header())
 }

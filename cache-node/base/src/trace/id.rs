@@ -90,7 +90,8 @@ mod tests {
 
     #[test]
     fn generated_ids_are_distinct_and_valid() {
-        let (ids, others) = (RequestIds::new(7), RequestIds::new(8));
+        let ids = RequestIds::new(7);
+        let others = RequestIds::new(8);
         let made: BTreeSet<_> = (0..1_000)
             .flat_map(|_| [ids.next(), others.next()])
             .map(|id| id.as_bytes().to_vec())

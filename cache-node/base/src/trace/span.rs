@@ -81,7 +81,8 @@ impl Span {
         if !inner.is_recording() {
             return None;
         }
-        let (id, context) = (id.clone(), inner.span_context().clone());
+        let id = id.clone();
+        let context = inner.span_context().clone();
         let trace = Trace(Arc::new(TraceInner { id, context, log_span: tracing::Span::none() }));
         inner.set_attributes(attributes(&trace));
         Some(Self { inner: Some(Box::new(inner)), trace })

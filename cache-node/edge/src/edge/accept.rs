@@ -169,7 +169,8 @@ impl ConnectionServer {
             .header_read_timeout(None)
             .max_buf_size(HEAD_BYTES_MAX)
             .max_headers(HEADERS_MAX);
-        let (stop, abort) = (connections.token(), CancellationToken::new());
+        let stop = connections.token();
+        let abort = CancellationToken::new();
         Arc::new(Self {
             edge,
             http1,
@@ -236,7 +237,8 @@ impl ConnectionServer {
 
     /// Serves HTTP/1 until the connection ends, or returns it once it is parked.
     async fn serve_http1(&self, stream: ClientStream) -> Option<ParkedConnection> {
-        let (edge, connection) = (Arc::clone(&self.edge), Arc::clone(&stream.connection));
+        let edge = Arc::clone(&self.edge);
+        let connection = Arc::clone(&stream.connection);
         let service_connection = Arc::clone(&connection);
         let service = service_fn(move |request: http::Request<_>| {
             pipeline::handle(&edge, request.map(ClientUpload::Http1), &service_connection)
@@ -254,7 +256,8 @@ impl ConnectionServer {
     }
 
     async fn serve_http2(&self, stream: Http2Stream) {
-        let (edge, connection) = (Arc::clone(&self.edge), Arc::clone(stream.connection()));
+        let edge = Arc::clone(&self.edge);
+        let connection = Arc::clone(stream.connection());
         let accepted = tokio::select! {
         biased;
         accepted = Box::pin(Http2Server::accept(stream, self.tasks.clone())) => accepted,

@@ -90,8 +90,8 @@ pub(crate) struct PlainClient {
 impl PlainClient {
     pub(crate) fn new(parked: ParkedConnection, config: &EdgeConfig) -> Self {
         let ParkedConnection { socket, client, since, read } = parked;
-        let (head_max, park_after) =
-            (Duration::from_millis(config.head_ms), Duration::from_millis(config.park_ms));
+        let head_max = Duration::from_millis(config.head_ms);
+        let park_after = Duration::from_millis(config.park_ms);
         Self {
             client,
             socket,
@@ -194,7 +194,8 @@ impl PlainClient {
         request_trace.sample_span(&request, secure);
         request_trace.record_status(head.status, head.source);
         write_head(&mut self.out, &head, request_trace.id.as_ref());
-        let (head_bytes, status) = (self.out.len(), head.status.as_u16());
+        let head_bytes = self.out.len();
+        let status = head.status.as_u16();
         self.since = clock::monotonic();
         let took = self.since.saturating_duration_since(start);
         let label = Some(settled.site.label());
@@ -327,7 +328,8 @@ struct ParsedHeaders {
 impl ParsedHeaders {
     /// Reads the lines of a plain `GET` for a whole object; `None` if they are anything else.
     fn parse(text: &[u8]) -> Option<Self> {
-        let (mut headers, mut rest) = (HeaderMap::new(), text);
+        let mut headers = HeaderMap::new();
+        let mut rest = text;
         loop {
             let end = rest.iter().position(|byte| *byte == b'\n')? + 1;
             let line = rest[..end].strip_suffix(b"\r\n")?;
@@ -353,8 +355,8 @@ impl ParsedHeaders {
         if headers.get_all(HOST).iter().nth(1).is_some() || chain::is_from_child(&headers) {
             return None;
         }
-        let (text, id) =
-            (text[..text.len() - rest.len()].to_vec(), trace::client_request_id(&headers));
+        let text = text[..text.len() - rest.len()].to_vec();
+        let id = trace::client_request_id(&headers);
         Some(Self { text, headers, host, id })
     }
 }
@@ -370,12 +372,16 @@ fn trimmed(mut value: &[u8]) -> &[u8] {
 /// Returns the target of an HTTP/1.1 `GET` and the end of its line. Returns `None` for any other
 /// line, and for targets with characters that the URI parser treats specially.
 fn find_target(read: &[u8]) -> Option<(&str, usize)> {
-    let (method, version) = (b"GET ", b" HTTP/1.1\r\n");
+    let method = b"GET ";
+    let version = b" HTTP/1.1\r\n";
     let rest = read.strip_prefix(method)?;
     let length = rest.iter().position(|byte| UNUSUAL.has(*byte))?;
     let (target, rest) = rest.split_at(length);
     let is_whole = target.starts_with(b"/") && rest.starts_with(version);
-    let target = std::str::from_utf8(target).ok().filter(|_| is_whole)?;
+    let target = std::str::from_utf8(target).ok()?;
+    if !is_whole {
+        return None;
+    }
     Some((target, method.len() + length + version.len()))
 }
 

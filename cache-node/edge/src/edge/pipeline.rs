@@ -86,7 +86,8 @@ fn route_and_answer(
     if edge.signing_keys.is_outdated(&settled.site) && !has_reloaded {
         let site = Arc::clone(&settled.site);
         drop((settled, signed));
-        let (edge, connection) = (Arc::clone(edge), Arc::clone(connection));
+        let edge = Arc::clone(edge);
+        let connection = Arc::clone(connection);
         return Either::Right(Box::pin(async move {
             edge.signing_keys.reload(&site, edge.fetcher.origin().secrets_folder()).await;
             route_and_answer(&edge, request, &connection, finisher, true).await
@@ -148,7 +149,8 @@ impl ResponseFinisher {
         request: &Request<ClientUpload>,
         connection: &Arc<ClientConnection>,
     ) -> Self {
-        let (start, version) = (clock::monotonic(), request.version());
+        let start = clock::monotonic();
+        let version = request.version();
         if version < Version::HTTP_2 {
             connection.next_body.set(request.body().size_hint().exact());
         }
@@ -214,7 +216,9 @@ impl ResponseFinisher {
         if response.status() != StatusCode::SWITCHING_PROTOCOLS && (self.closes || is_leaving) {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
-        if let Some(detail) = detail.filter(|_| self.is_grpc) {
+        if let Some(detail) = detail
+            && self.is_grpc
+        {
             grpc::convert_error(&mut response, detail);
         }
         if self.is_head {

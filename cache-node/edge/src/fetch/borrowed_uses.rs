@@ -36,17 +36,19 @@ impl Fetcher {
     pub async fn report_borrowed_uses(self) {
         let inner = &self.inner;
         let step_bytes = inner.store.usage().budget_bytes / REPORT_BUDGET_DIVISOR;
-        let (mut pause, mut epoch) = (PAUSE_MIN, inner.directory.view().epoch);
+        let mut pause = PAUSE_MIN;
+        let mut epoch = inner.directory.view().epoch;
         let mut check_all_at = clock::monotonic();
         loop {
-            let (due_bytes, paused_at) =
-                (inner.store.written_bytes() + step_bytes, clock::monotonic());
+            let due_bytes = inner.store.written_bytes() + step_bytes;
+            let paused_at = clock::monotonic();
             let is_due =
                 || inner.store.written_bytes() > due_bytes || clock::since(paused_at) >= pause;
             while !is_due() || !inner.directory.knows_all_purges() {
                 next_tick(TICK).await;
             }
-            let (view, mut by_owner) = (inner.directory.view(), HashMap::<_, Vec<_>>::new());
+            let view = inner.directory.view();
+            let mut by_owner = HashMap::<_, Vec<_>>::new();
             // Unused objects are checked rarely, unless their owners may have lost them.
             let is_new_view = std::mem::replace(&mut epoch, view.epoch) != view.epoch;
             let begun = clock::monotonic();

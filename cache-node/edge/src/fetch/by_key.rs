@@ -14,7 +14,8 @@ impl Fetcher {
     /// Reads the response for a key without checking permissions. Switches to a variant's key if
     /// the URL's key holds another variant.
     pub(crate) async fn read(&self, mut request: FetchRequest) -> Result<Fetched> {
-        let (url, compresses) = (request.key, request.site.compress.is_enabled());
+        let url = request.key;
+        let compresses = request.site.compress.is_enabled();
         if compresses && let Some(copy) = on_heap(|| self.find_named_copy(&request)).await {
             return Ok(copy);
         }
@@ -36,7 +37,7 @@ impl Fetcher {
                 request.fallback = None;
                 let range = found.growing().and_then(|live| request.find_growing_range(live));
                 let mut object = found.with_body(&self.inner, request, true);
-                object.grown_range = range.filter(|_| object.head.length.is_none());
+                object.grown_range = if object.head.length.is_none() { range } else { None };
                 return Ok(Fetched::Object(object));
             }
             // Missing parts would need other ranges than the signed one.

@@ -121,7 +121,9 @@ impl Fetcher {
         request: &mut FetchRequest,
         attempts: &mut Range<u32>,
     ) -> Result<LookupResult> {
-        let (url, mut has_waited, mut joined) = (request.key, false, None);
+        let url = request.key;
+        let mut has_waited = false;
+        let mut joined = None;
         let is_fallback = request.fallback_reason().is_some();
         // Without a permission, the request's own attempt has not looked on other nodes.
         let has_outage_grant =

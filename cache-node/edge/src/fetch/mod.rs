@@ -175,7 +175,8 @@ impl Deref for FetcherState {
 impl Fetcher {
     /// Creates a read path whose flights run in `tasks`.
     pub fn new(parts: FetchParts, tasks: Tasks) -> Self {
-        let (me, view) = (parts.directory.node_id(), parts.directory.watch_view());
+        let me = parts.directory.node_id();
+        let view = parts.directory.watch_view();
         let exchange = Arc::new(ExchangeClient::new(parts.peers.clone(), me, view.clone()));
         let copies = CopySender::new(
             Arc::clone(&parts.store),

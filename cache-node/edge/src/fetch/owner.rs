@@ -40,7 +40,8 @@ impl ObjectOwner for Fetcher {
 
     fn store_small(&self, object: SmallObject, kind: ExchangeKind) -> BoxFuture<'_, bool> {
         // Runs in a task, so that a cancelled call cannot release the admission before the write.
-        let (inner, (done, stored)) = (Arc::clone(&self.inner), oneshot::channel());
+        let inner = Arc::clone(&self.inner);
+        let (done, stored) = oneshot::channel();
         self.inner.tasks.spawn("store-small", async move {
             let _ = done.send(inner.store_offered(object, kind).await.is_some());
         });
@@ -57,7 +58,8 @@ impl Fetcher {
 
 impl FetcherState {
     async fn store_offered(&self, object: SmallObject, kind: ExchangeKind) -> Option<()> {
-        let (head, id) = (object.manifest.head(), object.manifest.object_id());
+        let head = object.manifest.head();
+        let id = object.manifest.object_id();
         let is_known = self.store.locate(&head.key).is_some();
         let own = if is_known { self.store.get(&head.key).await } else { None };
         let own = own.filter(|own| !self.directory.is_purged(own.manifest().head()));

@@ -39,7 +39,8 @@ impl Fetcher {
     /// # Errors
     /// When the origin is needed and gives no usable response, and no fallback applies.
     pub async fn get(&self, request: FetchRequest) -> Result<Fetched> {
-        let (site, policy) = (Arc::clone(&request.site), Arc::clone(&request.policy));
+        let site = Arc::clone(&request.site);
+        let policy = Arc::clone(&request.policy);
         let has_body = request.method == Method::GET;
         let fetched = match request.own_url.clone() {
             Some(own) => {
@@ -126,7 +127,8 @@ impl Fetcher {
             return;
         };
         let fetcher = self.clone();
-        let served = request.authorization.clone().filter(|_| read_status(fallback).is_success());
+        let served =
+            if read_status(fallback).is_success() { request.authorization.clone() } else { None };
         let finish = async move {
             let mut attempt = Box::pin(tokio::time::timeout(LATE_ATTEMPT_MAX, attempt));
             // The client's own request may follow its refused probe.

@@ -74,8 +74,8 @@ impl OriginClient {
             }
             bounds.apply(site, response.status, &mut response.headers);
         }
-        if let Some(kind) =
-            document_type.filter(|_| matches!(response.status.as_u16(), 200 | 206 | 304))
+        if let Some(kind) = document_type
+            && matches!(response.status.as_u16(), 200 | 206 | 304)
         {
             hop::set(&mut response.headers, CONTENT_TYPE, kind);
         }

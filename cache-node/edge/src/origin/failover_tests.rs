@@ -42,8 +42,8 @@ async fn an_unsent_request_goes_to_the_next_origin_with_its_body() {
 #[tokio::test]
 async fn a_post_that_was_sent_goes_to_no_other_origin() {
     for script in [&[("", AfterResponse::Close)], &[(BUSY, AfterResponse::Keep)]] {
-        let (first, next) =
-            (OriginRig::new(script).await, OriginRig::new(&[(HELLO, AfterResponse::Keep)]).await);
+        let first = OriginRig::new(script).await;
+        let next = OriginRig::new(&[(HELLO, AfterResponse::Keep)]).await;
         let site = site_with(&url(&first), &[&url(&next)], "");
         for body in [upload(Some(2), &["ab"]), None] {
             let sent = first.send_to(&site, "POST", body).await;
@@ -78,8 +78,8 @@ async fn idempotent_requests_go_to_the_next_origin_after_502_503_and_504() {
 
 #[tokio::test]
 async fn a_503_is_returned_if_no_other_origin_responds() {
-    let (first, (_socket, dead)) =
-        (OriginRig::new(&[(BUSY, AfterResponse::Keep)]).await, refusing_origin());
+    let first = OriginRig::new(&[(BUSY, AfterResponse::Keep)]).await;
+    let (_socket, dead) = refusing_origin();
     let site = site_with(&url(&first), &[&dead], "");
     let response = first.send_to(&site, "GET", None).await.unwrap();
     assert_eq!(response.headers["retry-after"], "7");

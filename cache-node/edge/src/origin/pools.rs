@@ -87,9 +87,12 @@ impl OriginClient {
     ) -> Result<Arc<Pools>, SendFailure> {
         let uri = head.uri();
         let has_own = site.tls != OriginTls::default() && uri.scheme() == Some(&Scheme::HTTPS);
-        let Some(authority) = uri.authority().filter(|_| has_own) else {
+        let Some(authority) = uri.authority() else {
             return Ok(Arc::clone(&self.pools));
         };
+        if !has_own {
+            return Ok(Arc::clone(&self.pools));
+        }
         let origin = OriginUrl { scheme: Scheme::HTTPS, authority: authority.clone() };
         let tls =
             if site.is_own_origin(&origin) { site.tls.clone() } else { site.tls.for_other_hosts() };
@@ -98,7 +101,8 @@ impl OriginClient {
         let checked = loaded.and_then(|(content, pools)| {
             let key = site.tls.client_key.as_deref().or(site.tls.client_cert.as_deref());
             let host = head.headers().get(HOST).and_then(|host| host.to_str().ok());
-            let (key, host) = (key.unwrap_or_default(), host.unwrap_or(authority.as_str()));
+            let key = key.unwrap_or_default();
+            let host = host.unwrap_or(authority.as_str());
             check_virtual_host(&content.recipients, key, site, host).map(|()| pools)
         });
         checked.map_err(|reason| {

@@ -178,7 +178,8 @@ async fn start_tls_origin(alpn: &[&[u8]]) -> TlsOrigin {
     let TlsListener { roots, acceptor, listener, url } = bind_tls(alpn).await;
     let connections = Arc::new(AtomicUsize::new(0));
     let tasks = Tasks::new();
-    let (count, inner) = (Arc::clone(&connections), tasks.clone());
+    let count = Arc::clone(&connections);
+    let inner = tasks.clone();
     tasks.spawn_until_stopped("origin", async move {
         while let Ok((stream, _)) = listener.accept().await {
             count.fetch_add(1, Ordering::Relaxed);

@@ -10,11 +10,13 @@ use crate::trace::{self, KeyValue, Span, SpanKind};
 
 /// Starts the span of an origin request, if the current request is traced.
 pub(crate) fn start_span(to: Destination<'_>, request: &OriginRequest) -> Option<Span> {
-    let (trace, Destination { site, origin }) = (trace::current()?, to);
+    let trace = trace::current()?;
+    let Destination { site, origin } = to;
     let method = trace::method(&request.method);
     let name = if method == trace::OTHER { "HTTP" } else { method };
     Some(trace.span(name, SpanKind::Client, || {
-        let (host, port) = (origin.authority.host(), origin.authority.port_u16());
+        let host = origin.authority.host();
+        let port = origin.authority.port_u16();
         let port = port.unwrap_or(if origin.scheme == Scheme::HTTPS { 443 } else { 80 });
         let path = redact_path(&request.target, &[]);
         // Redirects may lead to signed paths.

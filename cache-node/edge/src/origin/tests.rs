@@ -43,7 +43,8 @@ impl OriginRig {
     pub(super) async fn new(script: &'static [(&'static str, AfterResponse)]) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let rig = Self::at(listener.local_addr().unwrap().to_string());
-        let (seen, connections) = (Arc::clone(&rig.seen), Arc::clone(&rig.connections));
+        let seen = Arc::clone(&rig.seen);
+        let connections = Arc::clone(&rig.connections);
         let tasks = rig.tasks.clone();
         rig.tasks.spawn_until_stopped("origin", async move {
             while let Ok((stream, _)) = listener.accept().await {
@@ -160,7 +161,8 @@ pub(super) async fn collect(sent: SendResult) -> Result<String, BodyError> {
 
 pub(super) fn upload(length: Option<u64>, parts: &'static [&'static str]) -> Option<RequestBody> {
     let parts = parts.iter().map(|part| Ok(bytes::Bytes::from_static(part.as_bytes())));
-    let (stream, trailers) = (Box::pin(futures::stream::iter(parts)), Trailers::default());
+    let stream = Box::pin(futures::stream::iter(parts));
+    let trailers = Trailers::default();
     Some(RequestBody { length, stream, trailers })
 }
 

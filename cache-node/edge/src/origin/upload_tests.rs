@@ -61,7 +61,8 @@ impl UploadRig {
     }
 
     async fn post(&self, target: &str, body: Option<RequestBody>) -> OriginResult {
-        let (method, target) = (Method::POST, target.to_owned());
+        let method = Method::POST;
+        let target = target.to_owned();
         let request = OriginRequest { method, target, body, ..OriginRequest::default() };
         self.client.send(&self.site, request).await
     }

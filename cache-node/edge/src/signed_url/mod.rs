@@ -140,7 +140,8 @@ impl<'a> SignatureFields<'a> {
             }
         };
         let signed = rest;
-        let (key_name, expires) = (pop(&mut rest, "KeyName=")?, pop(&mut rest, "Expires=")?);
+        let key_name = pop(&mut rest, "KeyName=")?;
+        let expires = pop(&mut rest, "Expires=")?;
         let prefix = pop(&mut rest, "URLPrefix=");
         let separates = signed[rest.len()..].starts_with(separator);
         let (before, policy) = signed.split_at(rest.len() + usize::from(separates));

@@ -43,7 +43,8 @@ fn verify(url: &str, cookie: &str) -> Result<(), SignatureFault> {
 fn all_three_forms_match_another_signer_and_expire() {
     let key = parse_key(KEY).unwrap();
     let signer = UrlSigner { key: &key, key_name: "k1", expires_s: 2_000 };
-    let (prefix, plain) = ("https://a.test/videos/", "https://a.test/videos/2.ts");
+    let prefix = "https://a.test/videos/";
+    let plain = "https://a.test/videos/2.ts";
     let under_prefix = format!("{plain}?{PREFIX}");
     assert_eq!(signer.sign_url("https://a.test/videos/1.ts?v=1"), URL);
     assert_eq!(signer.sign_prefix(plain, prefix), under_prefix);

@@ -175,8 +175,9 @@ mod tests {
 
     #[test]
     fn names_are_kept_only_while_the_site_records_them() {
-        let (records, on, off) =
-            (NameRecords::default(), read_sites("record_names = true"), read_sites(""));
+        let records = NameRecords::default();
+        let on = read_sites("record_names = true");
+        let off = read_sites("");
         assert!(record(&records, &off, "/a").is_empty());
         assert_eq!(record(&records, &on, "/a"), ["/a"]);
         records.retain_sites(&on);

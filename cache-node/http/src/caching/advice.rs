@@ -312,7 +312,8 @@ fn recommend_lifetime(site: &Site, response: ResponseFacts<'_>) -> String {
         storable(request, response, &trial).is_ok()
             && gives_hits(&freshness(response.headers, response.times, &rules))
     };
-    let (ttl_s, status) = (Some(TRIAL_TTL_S), response.status.as_u16());
+    let ttl_s = Some(TRIAL_TTL_S);
+    let status = response.status.as_u16();
     let negative_ttl_s = [(status.to_string(), TRIAL_TTL_S)].into();
     let mut remedy = if works(CachingRules { default_ttl_s: ttl_s, ..site.rules.clone() }) {
         format!("Set ttl.default_s in {place}, or let the origin send max-age in Cache-Control.")

@@ -18,7 +18,8 @@ fn site(keys: &str) -> Arc<Site> {
 }
 
 fn decide(keys: &str, request: &str, status: u16, response: &str) -> Audience {
-    let (site, headers_of_response) = (site(keys), headers(response));
+    let site = site(keys);
+    let headers_of_response = headers(response);
     let response = ResponseFacts {
         status: StatusCode::from_u16(status).unwrap(),
         headers: &headers_of_response,
@@ -48,7 +49,8 @@ fn a_sites_lifetime_shares_only_the_response_to_a_guest() {
 
 #[test]
 fn strip_shares_only_the_response_to_a_guest() {
-    let (keys, cookie) = ("set_cookie = \"strip\"", "set-cookie: a=1 | cache-control: max-age=9");
+    let keys = "set_cookie = \"strip\"";
+    let cookie = "set-cookie: a=1 | cache-control: max-age=9";
     for login in &LOGINS[1..] {
         assert_eq!(decide(keys, login, 200, cookie), Audience::Client(NotStorable::GuestsOnly));
         assert_eq!(decide(keys, login, 200, &format!("{cookie}, public")), Audience::Everybody);
@@ -79,7 +81,8 @@ fn keyed_harmless_and_unsent_headers_are_not_credentials() {
     }
     assert_eq!(decide(keys, "cookie: session=t", 200, "vary: Cookie"), Audience::Everybody);
 
-    let (site, mut sent) = (site(keys), headers("cookie: a=1; lang=de | x-key: k | x-tenant: a"));
+    let site = site(keys);
+    let mut sent = headers("cookie: a=1; lang=de | x-key: k | x-tenant: a");
     ClientCredentials::find(&site, &sent).remove(&site, &mut sent);
     assert_eq!(sent, headers("cookie: lang=de | x-tenant: a"));
 }

@@ -75,14 +75,16 @@ pub fn judge_stored(site: &Site, head: &ObjectHead) -> SiteVerdict {
 fn judge_changed(site: &Site, head: &ObjectHead) -> SiteVerdict {
     let stored = head.freshness;
     let has_changed = |group| site.stamp.has_changed(group, head);
-    let (status, headers) =
-        (StatusCode::from_u16(head.status).unwrap_or_default(), &hop::from_stored(&head.headers));
+    let status = StatusCode::from_u16(head.status).unwrap_or_default();
+    let headers = &hop::from_stored(&head.headers);
     let times =
         ExchangeTimes { request_ms: stored.response_time_ms, response_ms: stored.response_time_ms };
     let rules = site.rules.for_status(status);
     let directives = ResponseDirectives::from_headers(headers, &rules);
     let mut current = freshness(headers, times, &rules);
-    if let Some(max_s) = site.ttl.max_s.filter(|_| !directives.is_site_ttl && !directives.immutable)
+    if let Some(max_s) = site.ttl.max_s
+        && !directives.is_site_ttl
+        && !directives.immutable
         && !is_confirmed_per_use(&current)
     {
         let max_ms = stored.initial_age_ms.saturating_add(max_s.saturating_mul(1_000));

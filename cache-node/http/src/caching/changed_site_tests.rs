@@ -19,7 +19,8 @@ fn site(keys: &str) -> Arc<Site> {
 
 /// A response as an earlier release stored it at time 0.
 fn store_unstamped(keys: &str, lines: &str) -> ObjectHead {
-    let (headers, times) = (headers(lines), ExchangeTimes { request_ms: 0, response_ms: 0 });
+    let headers = headers(lines);
+    let times = ExchangeTimes { request_ms: 0, response_ms: 0 };
     let freshness = freshness(&headers, times, &site(keys).rules);
     let headers = vary::marked(hop::to_stored(&headers), &[0; 32], &HeaderMap::new());
     ObjectHead { headers, freshness, ..stored(&[]) }
@@ -69,8 +70,8 @@ fn a_shorter_lifetime_applies_at_once_and_a_longer_one_after_a_validation() {
 
 #[test]
 fn a_sites_lifetime_needs_a_guests_validation_if_the_request_may_have_had_credentials() {
-    let (timed, harmless) =
-        ("ttl.default_s = 600", "ttl.default_s = 600\ncookies.harmless = [\"a\"]");
+    let timed = "ttl.default_s = 600";
+    let harmless = "ttl.default_s = 600\ncookies.harmless = [\"a\"]";
     assert!(matches!(judge(harmless, UNDATED, timed), SiteVerdict::Unconfirmed(_)));
     assert!(judge(harmless, FRESH, timed).is_fresh(0));
     for list in ["bypass = [\"a\"]", "drop = [\"a\"]", "keep = []"] {

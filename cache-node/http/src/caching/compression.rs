@@ -222,7 +222,10 @@ fn header(name: &str, value: impl Into<Bytes>) -> Header {
 /// The original's part of a copy's entity-tag; `None` for other tags.
 fn strip_copy_suffix(opaque: &[u8]) -> Option<&[u8]> {
     let (rest, digits) = opaque.split_at(opaque.len().checked_sub(TAG_DIGITS)?);
-    let rest = rest.strip_suffix(b"-").filter(|_| digits.iter().all(u8::is_ascii_hexdigit))?;
+    let rest = rest.strip_suffix(b"-")?;
+    if !digits.iter().all(u8::is_ascii_hexdigit) {
+        return None;
+    }
     let mut names = Coding::ALL.iter().map(|coding| coding.name().as_bytes());
     names.find_map(|name| rest.strip_suffix(name))?.strip_suffix(b"-")
 }

@@ -133,7 +133,8 @@ fn copy_has_its_own_length_and_strong_tag() {
 
 #[test]
 fn copy_belongs_to_one_version_of_one_key() {
-    let (head, id) = (original(PAGE), ObjectId::new([3; 32]));
+    let head = original(PAGE);
+    let id = ObjectId::new([3; 32]);
     // The origin cannot forge the mark.
     let forged = original(&format!("{PAGE} | shoal-original: {}", ObjectId::new([4; 32])));
     let copy = ObjectHead { headers: describe_copy(&forged, id, 0).0, ..original("") };

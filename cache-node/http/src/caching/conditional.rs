@@ -164,7 +164,8 @@ fn parse_tag(text: &[u8]) -> Option<(EntityTag<'_>, &[u8])> {
     };
     let opaque = opaque.strip_prefix(b"\"")?;
     let end = opaque.iter().position(|byte| *byte == b'"')?;
-    let (tag, rest) = (&opaque[..end], &opaque[end + 1..]);
+    let tag = &opaque[..end];
+    let rest = &opaque[end + 1..];
     let legal = |byte: &u8| matches!(byte, 0x21 | 0x23..=0x7e | 0x80..=0xff);
     if !tag.iter().all(legal) {
         return None;
@@ -252,8 +253,8 @@ pub fn merge_not_modified(stored: &[Header], not_modified: &HeaderMap) -> Option
     if is_other {
         return None;
     }
-    let (named, stored_digests) =
-        (digest::stated(not_modified), digest::stated(&hop::from_stored(stored)));
+    let named = digest::stated(not_modified);
+    let stored_digests = digest::stated(&hop::from_stored(stored));
     if !stored_digests.is_empty() && named.iter().any(|digest| !stored_digests.contains(digest)) {
         return None;
     }

@@ -225,7 +225,8 @@ fn parse_piece(piece: &[u8]) -> Option<Directive<'_>> {
 /// Reads `Surrogate-Control`; `None` if none of its directives concerns caching.
 fn read_surrogate(headers: &HeaderMap) -> Option<ResponseDirectives> {
     let found = surrogate::parse_directives(headers)?;
-    let (no_store, max_age) = (found.no_store, found.max_age);
+    let no_store = found.no_store;
+    let max_age = found.max_age;
     let stated = if no_store || max_age.is_some() {
         ResponseDirectives { targeted: true, no_store, max_age, ..ResponseDirectives::default() }
     } else {

@@ -24,7 +24,8 @@ pub fn describe_rule(site: &Site) -> String {
 
 /// Lists what the cache key of a URL contains besides the site, without the values of headers.
 pub fn list_key_parts(url: &ResolvedUrl) -> Vec<String> {
-    let (site, key) = (&url.site, &url.site.key);
+    let site = &url.site;
+    let key = &url.site.key;
     let target = key.target(&url.target);
     let mut parts = if upstream::shared_digest(site, &target).is_some() {
         vec!["the digest in the URL".to_owned()]
@@ -68,7 +69,7 @@ pub(super) fn lifetime(
         CachingRules { default_ttl_s: None, forced_ttl_s: None, ..rules.clone().into_owned() };
     let stated = ResponseDirectives::from_headers(headers, &without_site_ttl);
     let applied = ResponseDirectives::from_headers(headers, &rules);
-    let site_ttl_s = applied.max_age.filter(|_| applied.is_site_ttl);
+    let site_ttl_s = if applied.is_site_ttl { applied.max_age } else { None };
     let field = match rules.targeted.iter().find(|name| headers.contains_key(*name)) {
         Some(name) if stated.targeted => name.as_str(),
         _ => "cache-control",
@@ -82,7 +83,9 @@ pub(super) fn lifetime(
             return (source, seconds.to_string());
         }
     }
-    if let Some(expires) = headers.get("expires").filter(|_| !stated.targeted) {
+    if let Some(expires) = headers.get("expires")
+        && !stated.targeted
+    {
         let text = String::from_utf8_lossy(expires.as_bytes()).into_owned();
         return ("expires".to_owned(), text);
     }

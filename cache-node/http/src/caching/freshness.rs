@@ -204,7 +204,8 @@ mod tests {
         for bad in ["0", "-1", "", "Sun, 06 Nov 2094 08:49:37 UTC", "3600"] {
             assert_eq!(lifetime_s(&[("expires", bad)]), Some(0), "{bad}");
         }
-        let (one, two) = ("Sun, 06 Nov 1994 08:50:37 GMT", "Sun, 06 Nov 1994 08:51:37 GMT");
+        let one = "Sun, 06 Nov 1994 08:50:37 GMT";
+        let two = "Sun, 06 Nov 1994 08:51:37 GMT";
         assert_eq!(lifetime_s(&[("expires", one), ("expires", two)]), Some(0));
         assert_eq!(lifetime_s(&[("expires", one), ("expires", one)]), Some(60));
         let past = "Sun, 06 Nov 1994 08:49:36 GMT";
@@ -302,7 +303,8 @@ mod tests {
                 &CachingRules { lifetimes, ..CachingRules::default() },
             )
         };
-        let (tag, day) = (("etag", "\"1\""), ("cache-control", "max-age=86400"));
+        let tag = ("etag", "\"1\"");
+        let day = ("cache-control", "max-age=86400");
         for (lines, per_use) in [
             (&[tag][..], true),
             (&[tag, ("cache-control", "no-cache, max-age=5")], true),
@@ -324,7 +326,8 @@ mod tests {
     fn site_ttl_starts_when_the_response_is_received() {
         let rules = CachingRules { default_ttl_s: Some(5), ..CachingRules::default() };
         let forced = CachingRules { forced_ttl_s: Some(5), ..CachingRules::default() };
-        let (old, stated) = (("age", "900"), ("cache-control", "max-age=5"));
+        let old = ("age", "900");
+        let stated = ("cache-control", "max-age=5");
         for (rules, lines, is_fresh) in [
             (&rules, &[old][..], true),
             (&rules, &[old, stated], false),

@@ -327,7 +327,8 @@ mod tests {
             "no strong validator"
         );
         assert!(ObjectPart::from_head(&head("\"1\"", None), 0).is_none(), "no length");
-        let (secret, url) = ([7; 32], ObjectKey::new([9; 32]));
+        let secret = [7; 32];
+        let url = ObjectKey::new([9; 32]);
         let other = ObjectPart::from_head(&head("\"2\"", Some(10 * MIB + 5)), 0).unwrap();
         let longer = ObjectPart::from_head(&head("\"1\"", Some(10 * MIB + 6)), 0).unwrap();
         let keys = [part(0), part(1), other, longer].map(|part| part.key(&secret, &url));

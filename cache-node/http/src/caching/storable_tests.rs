@@ -248,7 +248,8 @@ fn origin_access_stores_only_identifiable_content() {
         (&blob, 200, "cache-control: no-store", Err(NotStorable::NoStore)),
         (&blob, 404, "cache-control: max-age=9", Err(NotStorable::Refused)),
     ] {
-        let (headers, status) = (headers(lines), StatusCode::from_u16(status).unwrap());
+        let headers = headers(lines);
+        let status = StatusCode::from_u16(status).unwrap();
         let response = ResponseFacts { status, headers: &headers, length: None, times: TIMES };
         let credentials = &find_credentials(true, "authorization: a | cookie: a=1");
         let request = RequestFacts { method: &Method::GET, credentials };

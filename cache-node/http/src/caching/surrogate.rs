@@ -30,7 +30,8 @@ pub(super) struct SurrogateDirectives {
 
 /// Reads the directives of the field; `None` if none concerns caching.
 pub(super) fn parse_directives(headers: &HeaderMap) -> Option<SurrogateDirectives> {
-    let (mut general, mut mine) = (SurrogateDirectives::default(), SurrogateDirectives::default());
+    let mut general = SurrogateDirectives::default();
+    let mut mine = SurrogateDirectives::default();
     for (piece, closed) in headers
         .get_all(SURROGATE_CONTROL)
         .iter()
@@ -53,7 +54,8 @@ pub(super) fn parse_directives(headers: &HeaderMap) -> Option<SurrogateDirective
 
 fn add(found: &mut SurrogateDirectives, directive: &[u8]) {
     let mut halves = directive.splitn(2, |byte| *byte == b'=');
-    let (name, value) = (halves.next().unwrap_or_default(), halves.next().unwrap_or_default());
+    let name = halves.next().unwrap_or_default();
+    let value = halves.next().unwrap_or_default();
     let seconds = |text| Some(delta_seconds(text).unwrap_or(0));
     match name.to_ascii_lowercase().as_slice() {
         b"no-store" => found.no_store = true,

@@ -14,7 +14,8 @@ pub fn split_unquoted(text: &[u8], separator: u8) -> impl Iterator<Item = (&[u8]
     let mut rest = text;
     std::iter::from_fn(move || {
         let text = Some(rest).filter(|rest| !rest.is_empty())?;
-        let (mut quoted, mut escaped) = (false, false);
+        let mut quoted = false;
+        let mut escaped = false;
         let end = text.iter().position(|byte| {
             let ends = *byte == separator && !quoted;
             (quoted, escaped) = match byte {

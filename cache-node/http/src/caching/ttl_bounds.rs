@@ -87,8 +87,8 @@ impl LifetimeBounds {
         }
         let left_s = facts.fresh_until_ms() / 1_000;
         let is_site_default = stated_ms.is_none() && left_s > 0;
-        let max_s = self.max_s.filter(|_| !is_site_default && !stated.immutable);
-        let min_s = self.min_s.filter(|_| !headers.is_event_stream());
+        let max_s = if !is_site_default && !stated.immutable { self.max_s } else { None };
+        let min_s = if headers.is_event_stream() { None } else { self.min_s };
         let seconds = left_s.max(min_s.unwrap_or(0)).min(max_s.unwrap_or(u64::MAX));
         let is_public = min_s.is_some();
         let has_windows = stated.stale_if_error.or(stated.stale_while_revalidate).is_some();
@@ -103,14 +103,16 @@ impl LifetimeBounds {
             control.push_str(", must-revalidate");
         }
         let has_own_window = is_public && site.rules.stale_if_error_s.is_some();
-        if let Some(window) = stated.stale_if_error.filter(|_| !has_own_window) {
+        if let Some(window) = stated.stale_if_error
+            && !has_own_window
+        {
             control.push_str(&format!(", stale-if-error={window}"));
         }
         remove_caching_headers(site, headers);
         hop::set(headers, CACHE_CONTROL, control);
         if !is_update && (facts.validate_always || stated_ms.is_none() || left_s == 0) {
             // Other caches do not know the site's key, which may be all that keeps users apart.
-            let cookie = Some(&COOKIE).filter(|_| self.has_keyed_cookie);
+            let cookie = if self.has_keyed_cookie { Some(&COOKIE) } else { None };
             let names = site.key.headers.iter().chain(cookie);
             headers.extend(names.map(|name| (VARY, HeaderValue::from(name.clone()))));
         }
@@ -149,8 +151,8 @@ mod tests {
 
     #[test]
     fn a_response_that_is_confirmed_per_use_gets_no_lifetime() {
-        let (keys, sent) =
-            (format!("access = \"origin\"\n{INDEX}"), "etag: \"1\" | cache-control: max-age=0");
+        let keys = format!("access = \"origin\"\n{INDEX}");
+        let sent = "etag: \"1\" | cache-control: max-age=0";
         assert_eq!(bound(&keys, "", 200, sent), headers(sent));
     }
 

@@ -78,8 +78,8 @@ fn add_stored_validator(
         return ValidatedCopies::Client;
     }
     let stored_validators = conditional::validators(stored);
-    let (tag, since) =
-        (stored_validators.get(IF_NONE_MATCH), stored_validators.get(IF_MODIFIED_SINCE));
+    let tag = stored_validators.get(IF_NONE_MATCH);
+    let since = stored_validators.get(IF_MODIFIED_SINCE);
     match (client.get(IF_NONE_MATCH), client.get(IF_MODIFIED_SINCE)) {
         (None, None) if stored_validators.is_empty() => ValidatedCopies::Client,
         (None, None) => {

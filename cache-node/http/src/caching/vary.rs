@@ -138,8 +138,11 @@ pub fn key(
         return Some(variant(secret, url, b"shoal logins v1", b"", mark(secret, &[], request)));
     }
     let exact = || variant(secret, url, b"shoal variant v1", b"", mark(secret, &names, request));
-    let others =
-        without_encoding(&names).filter(|_| EncodingMark::from_stored(&other.headers).is_some());
+    let others = if EncodingMark::from_stored(&other.headers).is_some() {
+        without_encoding(&names)
+    } else {
+        None
+    };
     let Some(others) = others else { return Some(exact()) };
     let wanting = |what: &[u8]| {
         variant(secret, url, b"shoal encoded v1", what, mark(secret, &others, request))

@@ -128,7 +128,8 @@ impl CompressingOrigin {
 
     /// The response that a client gets on the read path; `None` if it is passed through.
     fn get(&mut self, request: &str) -> Option<ObjectHead> {
-        let (request, mut at) = (headers(request), URL);
+        let request = headers(request);
+        let mut at = URL;
         for _ in 0..4 {
             let Some(head) = self.stored.get(&at) else {
                 return Some(self.fetch(at, &request));

@@ -62,8 +62,11 @@ impl ContentVersion {
                 .map_or_else(Self::default, |(_, total)| Self::new(headers, Some(total))),
             // A registry repeats the digest of the request in a `304` without checking it.
             StatusCode::NOT_MODIFIED => {
-                let only_tag =
-                    sent.get(IF_NONE_MATCH).filter(|_| !sent.contains_key(IF_MODIFIED_SINCE));
+                let only_tag = if sent.contains_key(IF_MODIFIED_SINCE) {
+                    None
+                } else {
+                    sent.get(IF_NONE_MATCH)
+                };
                 let tag = headers.value("etag").or(only_tag.map(HeaderValue::as_bytes));
                 let tag = tag.and_then(strong_tag).filter(|tag| !tag.starts_with(b"sha256:"));
                 Self { tag, ..Self::default() }

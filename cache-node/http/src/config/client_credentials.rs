@@ -91,7 +91,7 @@ impl IdentityRules {
                                 that begin with a vendor's prefix, such as 'x-acme-*'";
         const PARAMETERS: &str = "in credential_parameters and harmless_parameters, write at most 64 \
                                   whole names each, without '&', '=', ',' and '*'";
-        let header = |name: &str| header_name(name).filter(|_| !name.contains('*'));
+        let header = |name: &str| if name.contains('*') { None } else { header_name(name) };
         let headers = |list| read_list(list, NAMES_MAX, "names", HEADERS, header);
         // `x-*` and `*` would cover the logins of any application.
         let is_narrow =
@@ -275,7 +275,8 @@ mod tests {
     #[test]
     fn client_is_anonymous_only_if_all_headers_are_known_to_be_harmless() {
         let own = read("credential_headers = [\"User-Agent\"]\nharmless_headers = [\"X-Build\"]");
-        let (usual, own) = (IdentityRules::default(), own.unwrap());
+        let usual = IdentityRules::default();
+        let own = own.unwrap();
         for (lines, by_default, with_site_rules) in [
             ("accept: */* | range: bytes=0- | x-amzn-trace-id: 1", true, true),
             ("x-forwarded-user: ann", false, false),

@@ -131,7 +131,9 @@ pub(crate) fn read_client_limits(
             return Err((field, (value.to_string(), remedy)));
         }
     }
-    if let Some(per_min) = config.requests_per_min.filter(|_| config.requests_per_s.is_some()) {
+    if let Some(per_min) = config.requests_per_min
+        && config.requests_per_s.is_some()
+    {
         let remedy = "remove either requests_per_min or requests_per_s";
         return Err(("client_limits.requests_per_min", (per_min.to_string(), remedy)));
     }

@@ -101,7 +101,9 @@ impl CompressConfig {
                 faults.add("compress.codings", coding.name(), "name each of the codings once");
             }
         }
-        if let Some(coding) = self.codings.first().filter(|_| access == Access::Origin) {
+        if let Some(coding) = self.codings.first()
+            && access == Access::Origin
+        {
             let remedy = "remove the codings: with access = \"origin\", compressed lengths could \
                           reveal private content";
             faults.add("compress.codings", coding.name(), remedy);

@@ -87,7 +87,8 @@ impl CookiesConfig {
     }
 
     fn stays(&self, pair: &[u8], uses_cache: bool) -> bool {
-        let (keep, name) = (self.keep.as_deref().filter(|_| uses_cache), cookie_name(pair));
+        let keep = if uses_cache { self.keep.as_deref() } else { None };
+        let name = cookie_name(pair);
         (keep.is_none_or(|keep| is_listed(keep, name)) && !is_listed(&self.drop, name))
             || may_contain(&self.bypass, pair)
     }
@@ -200,7 +201,8 @@ mod tests {
         let spellings = ["my.id", "my id", "my[id", "my_id[]", "MY_ID", "my%5Fid", "\u{a0}my_id"];
         let others = ["myid", "my-id", "my_ids", "a[my_id]"];
         for name in spellings.into_iter().chain(others) {
-            let (sent, is_same) = (headers(&[&format!("{name}=1")]), spellings.contains(&name));
+            let sent = headers(&[&format!("{name}=1")]);
+            let is_same = spellings.contains(&name);
             let bypasses = |list| rules(&format!("{list} = ['my_id']")).bypasses(&sent);
             let found = [bypasses("bypass"), bypasses("drop"), key.has_all_cookies(&sent)];
             assert_eq!(found, [is_same; 3], "{name}");
@@ -210,7 +212,8 @@ mod tests {
     #[test]
     fn drop_keeps_other_spellings_out_of_the_cache_but_in_the_request() {
         for line in [".AspNetCore.Cookies=1", "consent=a=1,_ga=0", "a=1, _ga"] {
-            let (sent, rules) = (headers(&[line]), rules("drop = ['_*']"));
+            let sent = headers(&[line]);
+            let rules = rules("drop = ['_*']");
             let mut rest = Cow::Borrowed(&sent);
             rules.filter(&mut rest, false);
             assert!(*rest == sent && rules.bypasses(&sent), "{line}");

@@ -90,7 +90,8 @@ pub(crate) fn read_forwarded(config: &ForwardedConfig) -> Result<ForwardedRules,
         Err((format!("address_header = {name}"), remedy))
     };
     let address_header = config.address_header.as_ref().map(read_name).transpose()?;
-    let (send, shared_address) = (config.send, config.shared_address);
+    let send = config.send;
+    let shared_address = config.shared_address;
     Ok(ForwardedRules { send, trust, address_header, shared_address })
 }
 
@@ -191,7 +192,8 @@ impl ForwardedRules {
             headers.remove(name);
         }
         let names_client = !shared || self.shared_address;
-        let address = front.address.filter(|_| names_client).map(|address| address.to_canonical());
+        let address = if names_client { front.address } else { None };
+        let address = address.map(|address| address.to_canonical());
         match self.send {
             ForwardedHeaders::None => {}
             ForwardedHeaders::XForwarded => {
@@ -205,7 +207,7 @@ impl ForwardedRules {
             }
             ForwardedHeaders::Forwarded => {
                 // Origins read host and scheme in the first element that has them.
-                let before = list_for_parameters(client).filter(|_| names_client);
+                let before = if names_client { list_for_parameters(client) } else { None };
                 let elements: Vec<_> = before.chain([element(address, front)]).collect();
                 hop::set(&mut headers, FORWARDED, elements.join(", "));
             }

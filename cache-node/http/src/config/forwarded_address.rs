@@ -49,7 +49,10 @@ pub(super) fn list_for_parameters(headers: &HeaderMap) -> impl Iterator<Item = S
 fn find_for_parameter(element: &str) -> Option<&str> {
     let pairs = element.split(';').filter_map(|pair| pair.trim_ascii().split_once('='));
     let mut found = pairs.filter(|(name, _)| name.eq_ignore_ascii_case("for"));
-    let (_, value) = found.next().filter(|_| found.next().is_none())?;
+    let (_, value) = found.next()?;
+    if found.next().is_some() {
+        return None;
+    }
     Some(value.trim_matches('"'))
 }
 

@@ -95,7 +95,8 @@ impl HeaderEdits {
 
 /// Whether a response header lets browsers or other caches keep the response.
 fn grants_lifetime(name: &HeaderName, value: &HeaderValue) -> bool {
-    let (name, value) = (name.as_str(), value.to_str().unwrap_or_default().to_ascii_lowercase());
+    let name = name.as_str();
+    let value = value.to_str().unwrap_or_default().to_ascii_lowercase();
     let is_for_caches = name.ends_with("cache-control")
         || matches!(name, "edge-control" | "expires" | "surrogate-control" | "x-accel-expires");
     is_for_caches

@@ -54,9 +54,12 @@ impl KeyRules {
     }
 
     fn filter_query<'a>(&self, target: &'a str) -> Cow<'a, str> {
-        let Some((path, query)) = target.split_once('?').filter(|_| self.changes_query()) else {
+        let Some((path, query)) = target.split_once('?') else {
             return Cow::Borrowed(target);
         };
+        if !self.changes_query() {
+            return Cow::Borrowed(target);
+        }
         let is_in_key = |pair: &&str| {
             let name = parameter(pair);
             let named = self.query.as_ref().is_none_or(|names| names.contains(&*name));

@@ -72,7 +72,8 @@ pub(super) fn replace_escapes(
     replace: impl Fn(char) -> char,
 ) -> String {
     let is_escapable = |it: char| ESCAPED.contains(it) || (is_prefix && it == '*');
-    let (mut rest, mut replaced) = (pattern.chars().peekable(), String::new());
+    let mut rest = pattern.chars().peekable();
+    let mut replaced = String::new();
     while let Some(next) = rest.next() {
         let literal = rest.next_if(|after| next == '\\' && is_escapable(*after));
         replaced.push(literal.map_or(next, &replace));

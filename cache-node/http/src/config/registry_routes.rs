@@ -71,8 +71,10 @@ impl ListedRegistry {
             return self.pattern == name;
         }
         let host = name.rsplit_once(':').map_or(name, |(host, _)| host);
-        let (globs, labels) = (self.pattern.rsplit('.'), name.rsplit('.'));
-        let (wanted, found) = (globs.clone().count(), labels.clone().count());
+        let globs = self.pattern.rsplit('.');
+        let labels = name.rsplit('.');
+        let wanted = globs.clone().count();
+        let found = labels.clone().count();
         host_is_valid(host)
             && !host.contains(['*', ':'])
             && (found == wanted || (found > wanted && self.pattern.starts_with("*.")))

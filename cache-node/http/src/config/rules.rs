@@ -207,7 +207,7 @@ mod tests {
             let of_status = rules.for_status(StatusCode::from_u16(status).unwrap());
             assert_eq!(of_status.default_ttl_s, default, "{status}");
             let error = status >= 400;
-            assert_eq!(of_status.forced_ttl_s, Some(9).filter(|_| !error), "{status}");
+            assert_eq!(of_status.forced_ttl_s, if error { None } else { Some(9) }, "{status}");
         }
     }
 

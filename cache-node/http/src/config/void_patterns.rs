@@ -121,7 +121,8 @@ fn has_foreign_name_syntax(name: &str) -> bool {
 
 /// Finds the patterns of rules that never apply, because an earlier glob matches all their paths.
 fn find_covered_rules(rules: &[PathConfig]) -> Vec<&String> {
-    let (mut earlier, mut covered) = (Vec::<String>::new(), Vec::new());
+    let mut earlier = Vec::<String>::new();
+    let mut covered = Vec::new();
     for rule in rules {
         let Ok(paths) = read_paths(rule) else { continue };
         let glob = if rule.glob.is_none() {

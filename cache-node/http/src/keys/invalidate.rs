@@ -197,7 +197,8 @@ mod tests {
 
     #[test]
     fn only_a_deletion_invalidates_content_that_repositories_share() {
-        let (upload, layer) = ("/v2/a/blobs/uploads/1", format!("/v2/a/blobs/sha256:{:064}", 0));
+        let upload = "/v2/a/blobs/uploads/1";
+        let layer = format!("/v2/a/blobs/sha256:{:064}", 0);
         let headers = [(LOCATION, layer.parse().unwrap())].into_iter().collect();
         let list = |keys, write| targets(&site(keys), write, StatusCode::ACCEPTED, &headers);
         let shared = "digests = true\naccess = 'origin'";

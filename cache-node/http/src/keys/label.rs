@@ -316,7 +316,8 @@ mod tests {
     #[test]
     fn labels_of_path_and_url_precede_all_tags() {
         let line: String = (0..500).map(|number| format!("t{number} ")).collect();
-        let (target, urls) = ("/caf%C3%A9".repeat(20), [ObjectKey::new([1; 32])]);
+        let target = "/caf%C3%A9".repeat(20);
+        let urls = [ObjectKey::new([1; 32])];
         let all_labels = |response: &HeaderMap| {
             let found = labels(&SECRET, "docs", &target, (response, &tags()));
             add_aliases(found, &SECRET, "docs", &target, &urls).hashes
@@ -340,7 +341,8 @@ mod tests {
 
     #[test]
     fn variants_are_found_by_their_url() {
-        let (url, other) = (ObjectKey::new([1; 32]), ObjectKey::new([2; 32]));
+        let url = ObjectKey::new([1; 32]);
+        let other = ObjectKey::new([2; 32]);
         let with_aliases = |labels| add_aliases(labels, &SECRET, "docs", "/a", &[url]);
         let found = with_aliases(labels(&SECRET, "docs", "/a", (&HeaderMap::new(), &tags())));
         assert!(found.hashes.contains(&variants_label(&SECRET, "docs", &url)));

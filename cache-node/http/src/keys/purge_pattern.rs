@@ -64,7 +64,8 @@ pub(super) fn read_path(pattern: &str, is_regex: bool) -> Option<PathPatternMatc
 
 /// The text that a pattern matches; `None` if the pattern has an operator or a class.
 fn unescape(pattern: &str) -> Option<String> {
-    let (mut text, mut rest) = (String::new(), pattern.chars());
+    let mut text = String::new();
+    let mut rest = pattern.chars();
     while let Some(next) = rest.next() {
         match next {
             '\\' => text.push(rest.next().filter(|escaped| !escaped.is_alphanumeric())?),

@@ -121,7 +121,8 @@ impl PurgeRequest<'_> {
         if has_length || self.headers.contains_key(TRANSFER_ENCODING) {
             return Err(refuse("a request body", "name tags or paths in headers"));
         }
-        let (mut tags, mut paths) = (BTreeSet::new(), BTreeSet::new());
+        let mut tags = BTreeSet::new();
+        let mut paths = BTreeSet::new();
         for (name, value) in self.headers {
             let text = || str::from_utf8(value.as_bytes()).map_err(|_| refuse(name, "use UTF-8"));
             if self.names_tags(name)? {
@@ -149,8 +150,8 @@ impl PurgeRequest<'_> {
     /// Whether a header names tags. Refuses headers whose tags the site's objects do not have, and
     /// unknown headers that seem to select objects.
     fn names_tags(&self, name: &HeaderName) -> Result<bool, UnsupportedPurge> {
-        let (text, reads) =
-            (name.as_str(), |header: &str| self.tag_headers.iter().any(|it| it == header));
+        let text = name.as_str();
+        let reads = |header: &str| self.tag_headers.iter().any(|it| it == header);
         let source = TAG_HEADERS.iter().find(|(known, _)| *known == text).map(|(_, it)| *it);
         if reads(text) || source.is_some_and(reads) {
             return Ok(true);
@@ -239,7 +240,8 @@ fn read_tags(name: &HeaderName, text: &str) -> Option<Vec<PurgeTarget>> {
         // Drupal separates tags with `|`, which elsewhere may be a part of a tag.
         vec![text.replace('|', " "), text.to_owned()]
     };
-    let whole = compound_tags(name, text).filter(|_| lists.iter().any(|list| list == text));
+    let whole =
+        if lists.iter().any(|list| list == text) { compound_tags(name, text) } else { None };
     let tags = lists.iter().flat_map(|list| split_tags(list)).chain(whole);
     let tags: Vec<_> = tags.map(|tag| PurgeTarget::Tag(tag.to_owned())).collect();
     (!tags.is_empty()).then_some(tags)

@@ -173,7 +173,8 @@ mod tests {
         let request_key = |url, headers: &HeaderMap| {
             ResolvedUrl::resolve(&sites, url).unwrap().request_key(&[7; 32], headers)
         };
-        let (none, mut tenant) = (HeaderMap::new(), HeaderMap::new());
+        let none = HeaderMap::new();
+        let mut tenant = HeaderMap::new();
         tenant.insert("x-tenant", http::HeaderValue::from_static("t"));
         let plain = request_key("http://a.test/b", &none);
         assert_eq!(plain, request_key("http://a.test/b", &none));

@@ -113,7 +113,8 @@ mod tests {
 
     #[test]
     fn only_trusted_children_get_tags() {
-        let (parent, lines) = (site(PASSES), "etag: x | cache-tag: a,b | surrogate-key: c d");
+        let parent = site(PASSES);
+        let lines = "etag: x | cache-tag: a,b | surrogate-key: c d";
         for response in [hop::from_stored(&store(&parent, lines)), headers(lines)] {
             assert_eq!(send(&parent, response.clone(), "10.1.1.1"), headers(lines));
             assert_eq!(send(&parent, response.clone(), "192.0.2.1"), headers("etag: x"));
@@ -125,7 +126,8 @@ mod tests {
 
     #[test]
     fn responses_with_tags_in_either_form_differ_per_client() {
-        let (parent, lines) = (site(PASSES), "etag: x | cache-tag: a");
+        let parent = site(PASSES);
+        let lines = "etag: x | cache-tag: a";
         assert!(differs_per_client(&parent, &store(&parent, lines)));
         assert!(differs_per_client(&parent, &headers(lines)));
         assert!(!differs_per_client(&parent, &headers("etag: x")));

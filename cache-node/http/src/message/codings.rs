@@ -23,8 +23,9 @@ pub(crate) fn names_gzip(request: &HeaderMap) -> bool {
 /// The request's weight for a coding, unless it refuses that coding or prefers plain bytes. `*`
 /// selects a coding only for a client that refuses plain bytes.
 pub(crate) fn preference(request: &HeaderMap, name: &str) -> Option<u16> {
-    let (any, plain) = (weight(request, b"*"), weight(request, IDENTITY));
-    let own = weight(request, name.as_bytes()).or(any.filter(|_| plain == Some(0)))?;
+    let any = weight(request, b"*");
+    let plain = weight(request, IDENTITY);
+    let own = weight(request, name.as_bytes()).or(if plain == Some(0) { any } else { None })?;
     (own > 0 && own >= plain.or(any).unwrap_or(0)).then_some(own)
 }
 

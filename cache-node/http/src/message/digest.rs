@@ -65,14 +65,17 @@ pub fn stated(head: &impl HeaderLookup) -> Vec<Sha256> {
         }
     });
     // The other headers describe the content without its encoding.
-    let plain = |name| text(name).filter(|_| !is_encoded(head));
+    let plain = |name| if is_encoded(head) { None } else { text(name) };
     let docker_digest = plain("docker-content-digest").and_then(read_prefixed);
     [listed, docker_digest, linked(head)].into_iter().flatten().collect()
 }
 
 /// The SHA-256 that `X-Linked-Etag` names for a body without a content coding.
 pub(crate) fn linked(head: &impl HeaderLookup) -> Option<Sha256> {
-    let tag = head.value("x-linked-etag").filter(|_| !is_encoded(head))?;
+    let tag = head.value("x-linked-etag")?;
+    if is_encoded(head) {
+        return None;
+    }
     read_hex(std::str::from_utf8(tag).ok()?.trim_matches('"'))
 }
 
@@ -91,7 +94,7 @@ pub(crate) fn read_prefixed(reference: &str) -> Option<Sha256> {
 pub(crate) fn read_hex(hex: &str) -> Option<Sha256> {
     let is_lower = !hex.bytes().any(|byte| byte.is_ascii_uppercase());
     // BLAKE3's hashes have the same length.
-    let read = blake3::Hash::from_hex(hex).ok().filter(|_| is_lower);
+    let read = if is_lower { blake3::Hash::from_hex(hex).ok() } else { None };
     read.map(|hash| *hash.as_bytes())
 }
 
@@ -106,7 +109,8 @@ mod tests {
         const HEX: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
         const BASE64: &str = "47DEQpj8HBSa+/TImW+5JCeuQeRkm5NMpJWZG3hSuFU=";
         let expected = read_hex(HEX).unwrap();
-        let (image, tag) = (format!("sha256:{HEX}"), format!("\"{HEX}\""));
+        let image = format!("sha256:{HEX}");
+        let tag = format!("\"{HEX}\"");
         let listed = format!("sha-512=:AA==:, sha-256=:{BASE64}:");
         for (headers, count) in [
             (&[("docker-content-digest", image.as_str())][..], 1),

@@ -277,7 +277,8 @@ fn has_property(name: &HeaderName, properties: u8) -> bool {
 
 /// The properties of all [`SPECIAL`] names in each bucket, so that most other names need no search.
 static POSSIBLE_PROPERTIES: [u8; 256] = {
-    let (mut possible, mut at) = ([0; 256], 0);
+    let mut possible = [0; 256];
+    let mut at = 0;
     while at < SPECIAL.len() {
         let (name, properties) = SPECIAL[at];
         possible[find_bucket(name.as_bytes())] |= properties;
@@ -381,7 +382,9 @@ pub fn from_stored(stored: &[Header]) -> HeaderMap {
 
 /// Splits a `Link` header at commas, except inside `<>` and quotes.
 pub(crate) fn link_members(list: &[u8]) -> Vec<&[u8]> {
-    let (mut closing, mut start, mut members) = (None, 0, Vec::new());
+    let mut closing = None;
+    let mut start = 0;
+    let mut members = Vec::new();
     for (at, byte) in list.iter().enumerate() {
         match (closing, byte) {
             (Some(end), _) if *byte == end => closing = None,

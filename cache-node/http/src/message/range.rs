@@ -156,7 +156,8 @@ pub fn parse_content_range(value: &[u8]) -> Option<(Range<u64>, u64)> {
     let (unit, rest) = std::str::from_utf8(value).ok()?.split_once(' ')?;
     let (span, complete) = rest.split_once('/')?;
     let (first, last) = span.split_once('-')?;
-    let (start, length) = (position(first)?, position(complete)?);
+    let start = position(first)?;
+    let length = position(complete)?;
     let end = position(last)?.checked_add(1)?;
     let valid = unit.eq_ignore_ascii_case("bytes") && start < end && end <= length;
     valid.then_some((start..end, length))

@@ -93,7 +93,8 @@ impl NameBase {
                 "leave it out with --exclude, or correct the document that lists it",
             ));
         }
-        let (authority, secure) = (self.authority.clone(), self.secure);
+        let authority = self.authority.clone();
+        let secure = self.secure;
         Ok(ResolvedUrl { site, authority, target: target.into_owned(), secure })
     }
 }

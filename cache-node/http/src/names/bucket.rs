@@ -47,7 +47,9 @@ struct ListingPage {
 impl ListingPage {
     fn read(body: &[u8]) -> Option<Self> {
         let document = xml::decode(body)?;
-        let (mut page, mut key, mut size) = (Self::default(), None, None);
+        let mut page = Self::default();
+        let mut key = None;
+        let mut size = None;
         let mut elements = xml::read_elements(&document);
         while let Some(xml::XmlElement { path, text }) = elements.next() {
             let xml::XmlText { kept: text, bytes: text_bytes } = text;

@@ -123,7 +123,10 @@ fn split_image_path<'a>(site: &Site, target: &'a str) -> Option<(&'a str, &'a st
 
 /// `model` or `dataset`, the repository, and the revision in a request to a hub.
 fn split_hub_path<'a>(site: &Site, target: &'a str) -> Option<(&'static str, &'a str, &'a str)> {
-    let path = without_query(target).strip_prefix('/').filter(|_| site.model_hub)?;
+    let path = without_query(target).strip_prefix('/')?;
+    if !site.model_hub {
+        return None;
+    }
     let (name, rest) = match path.strip_prefix("api/") {
         Some(api) => api.split_once("/revision/").or_else(|| api.split_once("/tree/"))?,
         None => path.split_once("/resolve/")?,

@@ -327,13 +327,15 @@ impl Expander {
         }
         let mut requests = std::mem::take(&mut self.requests);
         requests.sort_by_key(|request| request.role);
-        for request in requests.iter_mut().filter(|_| self.is_for_pin()) {
-            let metadata =
-                self.find_metadata(&request.url).filter(|it| it.len() <= METADATA_BYTES_MAX);
-            request.metadata = metadata.map(Into::into);
-            let kept =
-                self.kept_version.as_ref().filter(|[url, _]| url.target == request.url.target);
-            request.source = kept.map(|[_, source]| Box::new(source.clone()));
+        if self.is_for_pin() {
+            for request in requests.iter_mut() {
+                let metadata =
+                    self.find_metadata(&request.url).filter(|it| it.len() <= METADATA_BYTES_MAX);
+                request.metadata = metadata.map(Into::into);
+                let kept =
+                    self.kept_version.as_ref().filter(|[url, _]| url.target == request.url.target);
+                request.source = kept.map(|[_, source]| Box::new(source.clone()));
+            }
         }
         let Self { name, base, resolved, skipped, faults, .. } = self;
         Ok(Expansion {
@@ -361,7 +363,8 @@ impl Expander {
         if let Some(bytes) = request.bytes.filter(|bytes| *bytes > site.max_object_bytes)
             && !self.is_for_purge()
         {
-            let (size, limit) = (format_size(bytes), format_size(site.max_object_bytes));
+            let size = format_size(bytes);
+            let limit = format_size(site.max_object_bytes);
             return Err(name_error(
                 format!(
                     "{}: {} has {size}, and max_object_bytes is {limit}",

@@ -53,7 +53,8 @@ pub fn branch_url(expansion: &Expansion, request: &NamedRequest) -> Option<Resol
     let ContentName::Repository(repository) = ContentName::parse(&expansion.name).ok()? else {
         return None;
     };
-    let (files, revision) = (repository.files_path(), repository.encoded_revision());
+    let files = repository.files_path();
+    let revision = repository.encoded_revision();
     let commit = expansion.resolved.as_deref().filter(|commit| *commit != revision)?;
     let path = request.url.target.strip_prefix(&files)?.strip_prefix(commit)?;
     let target = format!("{files}{revision}{path}");
@@ -66,7 +67,8 @@ impl Expander {
         &mut self,
         repository: &HubRepository,
     ) -> Result<(), ResolveError> {
-        let (name, revision) = (repository.api_name(), repository.encoded_revision());
+        let name = repository.api_name();
+        let revision = repository.encoded_revision();
         let url = self.base.url(format!("/api/{name}/revision/{revision}"))?;
         if !is_commit(&revision) {
             return self.add_pointer(url, DocumentKind::Revision);

@@ -147,7 +147,8 @@ impl Expander {
         };
         let bytes = Some(document.body.len() as u64);
         if !is_digest(&reference) {
-            let (role, sha256) = (RequestRole::Pointer, Some(document.sha256));
+            let role = RequestRole::Pointer;
+            let sha256 = Some(document.sha256);
             self.add_request(NamedRequest {
                 bytes,
                 role,

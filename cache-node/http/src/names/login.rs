@@ -149,7 +149,8 @@ impl CallerLogin {
             (None, None, Some(token)) => (None, token),
             _ => return None,
         };
-        let (session, region) = (take("session"), take("region"));
+        let session = take("session");
+        let region = take("region");
         let login = Self { user, secret, session, region, recipient: None };
         (are_valid && parts.is_empty()).then_some(login)
     }

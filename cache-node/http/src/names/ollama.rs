@@ -92,7 +92,8 @@ mod tests {
         let sites = Sites::new(Vec::from(sites)).unwrap();
         let expander = Expander::for_pin(&sites, &NameSpec::new("ollama:a")).unwrap();
         let mut expander = expander.keep_version(&format_digest([1; 32])).unwrap();
-        let (tag, headers) = (expander.next_document().unwrap(), HeaderMap::new());
+        let tag = expander.next_document().unwrap();
+        let headers = HeaderMap::new();
         assert_eq!(group_name(&tag.url.site, &tag.url.target).unwrap(), "ollama:library/a");
         for version in [2, 1] {
             let document = ReadDocument { headers: &headers, body: b"{}", sha256: [version; 32] };

@@ -59,8 +59,11 @@ impl Expander {
     /// Takes every `loc` that is not an image's, however the tags around it are nested: generators
     /// leave tags open, repeat the root and print notices. Returns whether all roots are closed.
     fn add_tagged_entries(&mut self, url: &ResolvedUrl, text: &str) -> Result<bool, ResolveError> {
-        let (mut open_roots, mut has_root) = (0_usize, false);
-        let (mut is_index, mut is_in_image, mut is_in_link) = (false, false, false);
+        let mut open_roots = 0_usize;
+        let mut has_root = false;
+        let mut is_index = false;
+        let mut is_in_image = false;
+        let mut is_in_link = false;
         for tag in xml::read_tags(text) {
             let name = tag.local_name().to_ascii_lowercase();
             if std::mem::take(&mut is_in_link) {

@@ -15,7 +15,8 @@ fn list_selected(spec: &NameSpec, body: &[u8]) -> Result<(String, usize), Resolv
     let site = toml::from_str("name = 'w'\nhosts = ['w']\norigin = 'http://o.test'").unwrap();
     let sites = Sites::new(vec![site]).unwrap();
     let mut expander = Expander::new(&sites, spec)?;
-    let (pending, headers) = (expander.next_document().unwrap(), HeaderMap::new());
+    let pending = expander.next_document().unwrap();
+    let headers = HeaderMap::new();
     expander.add_document(&pending, ReadDocument { headers: &headers, body, sha256: [0; 32] })?;
     let found = expander.finish()?;
     let pages: Vec<_> = found.requests[1..].iter().map(|it| it.url.target.as_str()).collect();

@@ -58,8 +58,8 @@ impl Expander {
         let first = self.next_document()?;
         let is_image = matches!(&self.name, ContentName::Image(image) if image.digest.is_none())
             || first.kind == DocumentKind::OllamaManifest;
-        let (bytes_max, can_move) =
-            (first.bytes_max(), is_image || first.kind == DocumentKind::Revision);
+        let bytes_max = first.bytes_max();
+        let can_move = is_image || first.kind == DocumentKind::Revision;
         can_move.then_some(VersionQuery { url: first.url, bytes_max, is_image })
     }
 }

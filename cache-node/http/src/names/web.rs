@@ -101,10 +101,14 @@ impl ResolvedUrl {
     /// Where a redirect with these headers leads, if that is another URL of `site`, which must not be
     /// a variant. On a mirror of several registries, a redirect could select another registry.
     pub fn resolve_redirect(&self, site: Arc<Site>, headers: &HeaderMap) -> Option<Self> {
-        let location = headers.get(LOCATION).filter(|_| !upstream::routes_by_query(&site))?;
+        let location = headers.get(LOCATION)?;
+        if upstream::routes_by_query(&site) {
+            return None;
+        }
         let location = location.to_str().ok().filter(|it| it.len() <= LINK_BYTES_MAX)?;
         let is_path = location.starts_with('/') && !location.starts_with("//");
-        let mapped = self.site.map_reference(&self.authority, location).filter(|_| is_path);
+        let mapped =
+            if is_path { self.site.map_reference(&self.authority, location) } else { None };
         let base = NameBase { site, authority: self.authority.clone(), secure: self.secure };
         let moved = base.resolve_reference(self, mapped.as_deref().unwrap_or(location)).ok()?;
         moved.filter(|moved| moved.target != self.target || moved.authority != self.authority)

@@ -118,7 +118,8 @@ pub(super) struct XmlElement {
 /// The elements in the order in which they end, up to the first error or unbalanced tag. A document
 /// is complete only if its root is among them.
 pub(super) fn read_elements(document: &str) -> impl Iterator<Item = XmlElement> {
-    let (mut tags, mut path) = (read_tags(document), String::new());
+    let mut tags = read_tags(document);
+    let mut path = String::new();
     std::iter::from_fn(move || {
         loop {
             let tag = tags.next()?;

@@ -47,8 +47,9 @@ pub fn lookup_key(
     // All repositories share the cache key of a blob, and clients select one registry in several ways.
     // Two requests share a pinned response exactly if the registry receives the same request for both.
     hasher.update(&[1]);
-    let (origin, host, sent) =
-        (site.origin(), site.host_in_keys(authority), site.sent_target(target));
+    let origin = site.origin();
+    let host = site.host_in_keys(authority);
+    let sent = site.sent_target(target);
     for part in [site.name(), &origin, &host, &target::normalize(&sent)] {
         add_part(&mut hasher, part.as_bytes());
     }
@@ -298,7 +299,8 @@ mod tests {
             let lapses = [Outage, Slow, Refused, Missing, Deleted].into_iter();
             lapses.filter(|it| may_everybody_read(site, *it, is_public)).collect::<Vec<_>>()
         };
-        let (refusing, public) = (site(""), site("rights.unreachable = \"public\""));
+        let refusing = site("");
+        let public = site("rights.unreachable = \"public\"");
         assert_eq!(served(&public, true), [Outage, Slow, Deleted]);
         assert_eq!(served(&refusing, true), [Deleted]);
         assert_eq!(served(&public, false), []);

@@ -130,10 +130,12 @@ pub fn resolve_redirect(
     // Servers copy raw request bytes into `Location`.
     let encode = |location: &HeaderValue| percent_encode(location.as_bytes(), CONTROLS).to_string();
     let location = headers.get(LOCATION).map(encode);
-    let Some(location) = location.filter(|_| matches!(status.as_u16(), 301..=303 | 307 | 308))
-    else {
+    let Some(location) = location else {
         return RedirectOutcome::NotRedirect;
     };
+    if !matches!(status.as_u16(), 301..=303 | 307 | 308) {
+        return RedirectOutcome::NotRedirect;
+    }
     let before = from.other_host.as_ref().map_or(site.scheme(), |origin| &origin.scheme);
     let (scheme, authority, path) = split_reference(&location);
     let Some(authority) = authority else {
@@ -301,7 +303,7 @@ pub fn merge_headers(
         headers.remove(name);
         let source = if stricter.is_some() { response } else { redirect };
         let is_kept = stricter.is_none() || [AGE, DATE].contains(name);
-        let value = source.get(name).filter(|_| is_kept);
+        let value = if is_kept { source.get(name) } else { None };
         headers.extend(value.map(|value| (name.clone(), value.clone())));
     }
     headers.extend(stricter.map(|limit| (CACHE_CONTROL, limit)));
@@ -371,7 +373,8 @@ fn stricter_limit(
     };
     let is_permanent =
         matches!(status, StatusCode::MOVED_PERMANENTLY | StatusCode::PERMANENT_REDIRECT);
-    let (redirect, answer) = (limit(redirect), limit(answer)?);
+    let redirect = limit(redirect);
+    let answer = limit(answer)?;
     let is_stricter = match redirect {
         Some(redirect) => answer < redirect,
         None => is_permanent || answer <= ReuseLimit::LifetimeMs(0),

@@ -179,7 +179,8 @@ pub struct LinkRewriter {
 impl LinkRewriter {
     /// Creates the rewriter for a client that reached the site at `front`.
     pub fn new(site: Arc<Site>, front: ClientEndpoint<'_>) -> Self {
-        let (secure, authority) = (front.secure, front.authority.to_owned());
+        let secure = front.secure;
+        let authority = front.authority.to_owned();
         Self { site, secure, authority, held: Vec::new() }
     }
 
@@ -200,7 +201,8 @@ impl LinkRewriter {
         let front =
             ClientEndpoint { address: None, secure: self.secure, authority: &self.authority };
         let mut written = Vec::with_capacity(complete + START_BYTES_MAX);
-        let (mut from, is_unquoted) = (0, packages::unquoted_type(&self.site).is_some());
+        let mut from = 0;
+        let is_unquoted = packages::unquoted_type(&self.site).is_some();
         while from < complete {
             let is_quote = |byte: &u8| matches!(byte, b'"' | b'\'') || is_unquoted && *byte == b' ';
             let Some(quote) = self.held[from..complete].iter().position(is_quote) else { break };

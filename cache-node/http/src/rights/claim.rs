@@ -60,7 +60,8 @@ impl AccessClaim {
     ) -> Self {
         let ClaimedRequest { method, authority, target, headers } = *request;
         let identity = site.identity.headers(headers);
-        let (origin, host) = (site.origin(), site.host_in_keys(authority));
+        let origin = site.origin();
+        let host = site.host_in_keys(authority);
         let permission_key = |what: &[&[u8]], identity: &[(&str, &[u8])]| {
             let mut hasher = blake3::Hasher::new_keyed(secret);
             hasher.update(b"shoal right v2");
@@ -119,8 +120,10 @@ mod tests {
             "name = \"a\"\nhosts = [\"*\"]\norigin = \"http://o.test\"\naccess = \"origin\"\n{more}"
         );
         let sites = Sites::new(vec![toml::from_str(&text).unwrap()]).unwrap();
-        let (site, headers) = (sites.get("a").unwrap().for_target(target), headers(lines));
-        let (policy, key) = (classify(&site, target, &headers), ObjectKey::new([1; 32]));
+        let site = sites.get("a").unwrap().for_target(target);
+        let headers = headers(lines);
+        let policy = classify(&site, target, &headers);
+        let key = ObjectKey::new([1; 32]);
         let method = &method.parse().unwrap();
         let request = ClaimedRequest { method, authority: "a.test", target, headers: &headers };
         AccessClaim::new(&[7; 32], &site, &policy, &key, &request)
@@ -128,7 +131,8 @@ mod tests {
 
     #[test]
     fn a_permission_is_for_one_url_method_and_identity() {
-        let (file, ann) = ("/org/model/resolve/main/a?token=1", "authorization: Bearer ann");
+        let file = "/org/model/resolve/main/a?token=1";
+        let ann = "authorization: Bearer ann";
         let claim = |method, target, lines| claim("model_hub = true", method, target, lines);
         let one = claim("GET", file, ann);
         assert_eq!(one.scope, None);

@@ -183,7 +183,7 @@ impl Permission {
         if same_tag == Some(false) && policy.shared_digest.is_none() {
             return false;
         }
-        let length = version.length.or(self.version.length.filter(|_| is_verified));
+        let length = version.length.or(if is_verified { self.version.length } else { None });
         let not_modified = response.0 == StatusCode::NOT_MODIFIED;
         self.covers(policy, &ContentVersion { length, ..version })
             || (not_modified && same_tag == Some(true))
@@ -195,7 +195,10 @@ impl Permission {
         let tag = self.headers.iter().find(|it| it.name == "etag" && it.value.starts_with(b"\""));
         let is_free =
             !conditions.contains_key(IF_MATCH) && !conditions.contains_key(IF_UNMODIFIED_SINCE);
-        if let Some(tag) = tag.filter(|_| is_free && policy.shared_digest.is_none()) {
+        if let Some(tag) = tag
+            && is_free
+            && policy.shared_digest.is_none()
+        {
             hop::set(conditions, IF_MATCH, &tag.value);
         }
     }
@@ -232,7 +235,7 @@ impl Permission {
 
     /// The length of the whole body, if the response had all headers of a response to `HEAD`.
     pub fn described_length(&self) -> Option<u64> {
-        self.version.length.filter(|_| self.is_complete)
+        if self.is_complete { self.version.length } else { None }
     }
 
     /// The size of the cached headers, in bytes.

@@ -22,8 +22,8 @@ fn ten_bytes(lines: &[(&str, &str)]) -> ObjectHead {
 
 #[test]
 fn access_requires_the_same_strong_etag() {
-    let (policy, stored) =
-        (RequestPolicy::default(), ten_bytes(&[("etag", "\"1\""), ("last-modified", "x")]));
+    let policy = RequestPolicy::default();
+    let stored = ten_bytes(&[("etag", "\"1\""), ("last-modified", "x")]);
     for (status, lines, length, source, is_served) in [
         (200, TAG, Some(10), Requested, true),
         (200, "etag: 1", None, Requested, true),
@@ -109,7 +109,8 @@ fn content_under_a_digest_needs_its_length_and_a_branch_needs_a_probe() {
     let tag = format!("\"{}\"", "ab".repeat(32));
     let stored = ten_bytes(&[("etag", &tag), ("x-linked-etag", &tag)]);
     let named = format!("etag: {tag} | x-linked-etag: {tag}");
-    let (page, other) = (format!("{named} | content-type: text/html"), named.replace("ab", "cd"));
+    let page = format!("{named} | content-type: text/html");
+    let other = named.replace("ab", "cd");
     for (lines, length, source, is_immutable, basis, expected) in [
         (&named, Some(10), Linked, true, PermissionBasis::Remembered, AccessDecision::Serve),
         (&named, Some(10), Linked, false, PermissionBasis::Remembered, AccessDecision::Probe),

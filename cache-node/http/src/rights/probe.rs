@@ -102,7 +102,8 @@ impl AuthProbe {
         if let Some(tag) = stored.and_then(|stored| validator(policy, target, stored)) {
             cheap.entry(IF_NONE_MATCH).or_insert(tag);
         }
-        let (head, range) = (probe(Method::HEAD, HeaderMap::new()), probe(Method::GET, cheap));
+        let head = probe(Method::HEAD, HeaderMap::new());
+        let range = probe(Method::GET, cheap);
         match policy.probe {
             ProbeMethod::Range => vec![range],
             ProbeMethod::Head => vec![head],
@@ -170,7 +171,8 @@ mod tests {
         };
         let fixed = RequestPolicy { conditions: AllowedConditions::Fixed, ..signed.clone() };
         let head = RequestPolicy { probe: ProbeMethod::Head, ..free.clone() };
-        let (one, first_byte) = (&[("etag", "\"1\"")][..], "range: bytes=0-0");
+        let one = &[("etag", "\"1\"")][..];
+        let first_byte = "range: bytes=0-0";
         let named = &[("etag", "\"1\""), ("content-disposition", "inline")][..];
         let own = "range: bytes=5-9 | if-match: \"1\" | if-none-match: \"2\"";
         for (policy, method, client, stored, expected, lines) in [

@@ -96,7 +96,8 @@ fn a_rule_opens_only_with_all_readings_and_closes_with_any() {
 fn an_uncertain_path_gets_no_route_and_keeps_its_protection() {
     let keys = "path = [{ prefix = \"/api/\", origin = \"http://api.test\", \
                 request_headers = { set.x-key = \"k\", remove = [\"x-admin\"] } }]";
-    let (site, mut sent) = (route(keys, "//api/a"), crate::headers_tests::headers("x-admin: 1"));
+    let site = route(keys, "//api/a");
+    let mut sent = crate::headers_tests::headers("x-admin: 1");
     site.request_headers.apply(&mut sent);
     assert_eq!((site.origin().as_str(), site.bypass, sent.len()), ("http://o.test", true, 0));
 }
@@ -108,7 +109,8 @@ fn no_spelling_gets_a_header_that_a_rule_withholds_or_replaces() {
             "request_headers.set.x-key = \"k\"\n[[path]]\nprefix = \"/staff/\"\nrequest_headers.{edit}"
         );
         for target in ["//staff/a", "/staff%2Fa", "/x/../staff/a"] {
-            let (site, mut sent) = (route(&keys, target), HeaderMap::new());
+            let site = route(&keys, target);
+            let mut sent = HeaderMap::new();
             site.request_headers.apply(&mut sent);
             let differs = !edit.ends_with("\"k\"");
             let found = [sent.is_empty(), site.bypass, site.refuses_path(target)];
@@ -128,7 +130,8 @@ fn no_spelling_frees_a_request_from_a_header_or_from_the_key_of_a_secret() {
     for target in ["/Photo%20%231.jpg", "/a.php/b.JPG", "/a.php/b.jpg", "/a.jpg/", "/a;.jpg"] {
         assert!(route(&both, target).refuses_path(target), "{target}");
         assert!(route(&withheld, target).refuses_path(target), "{target}");
-        let (site, mut sent) = (route(&unrelated, target), HeaderMap::new());
+        let site = route(&unrelated, target);
+        let mut sent = HeaderMap::new();
         site.request_headers.apply(&mut sent);
         assert!(!site.refuses_path(target), "{target}");
         assert_eq!(sent, crate::headers_tests::headers("x-site: 2"), "{target}");
@@ -243,8 +246,8 @@ fn an_uncertain_path_keeps_the_restrictions_of_a_rule_and_gets_no_permissions() 
     let keys = "[[path]]\nprefix = \"/up/\"\nresponse_headers = { remove = [\"x-owner\"], set = \
                 { content-security-policy = \"sandbox\", access-control-allow-origin = \"*\" } }";
     for target in ["/up%2Fa.html", "/UP/a.html", "/up/..%2Fa.html"] {
-        let (site, mut headers) =
-            (route(keys, target), crate::headers_tests::headers("x-owner: a"));
+        let site = route(keys, target);
+        let mut headers = crate::headers_tests::headers("x-owner: a");
         site.response_headers.apply(&mut headers);
         assert_eq!(headers, crate::headers_tests::headers("content-security-policy: sandbox"));
         assert!(!site.bypass);
@@ -258,7 +261,8 @@ fn rule_with_an_origin_inherits_no_secret() {
         credentials = { scheme = \"bearer\", secret = \"s\", everyone_may_read = true }\n\
         request_headers = { set = { x-secret = \"1\" }, remove = [\"x-internal\"] }\n\
         path = [{ prefix = \"/api/\", origin = \"https://api.test\" }, { prefix = \"/own/\" }]";
-    let (api, own) = (route(keys, "/api/"), route(keys, "/own/"));
+    let api = route(keys, "/api/");
+    let own = route(keys, "/own/");
     assert_eq!(api.origins().map(ToString::to_string).collect::<Vec<_>>(), ["https://api.test"]);
     assert_eq!((&*api.sent_target("/api/"), &*api.host_for("c")), ("/api/", "api.test"));
     assert_eq!((api.credentials.scheme, own.credentials.scheme), (Scheme::None, Scheme::Bearer));
@@ -285,7 +289,8 @@ fn headers_of_a_rule_are_added_to_those_of_the_site() {
 #[test]
 fn references_to_the_origin_get_the_paths_of_clients() {
     let front = ClientEndpoint { address: None, secure: true, authority: "edge.test" };
-    let (named, client) = (format!("origin_host = \"in.test\"\n{API}"), "host_header = \"client\"");
+    let named = format!("origin_host = \"in.test\"\n{API}");
+    let client = "host_header = \"client\"";
     let client = format!("{client}\n{API}");
     for (keys, location, expected) in [
         (API, "/v2/a?b#c", "/api/a?b#c"),

@@ -55,7 +55,10 @@ pub(super) fn validate(config: SiteConfig, faults: &mut SiteErrors) -> Option<Si
     let built = build(&config, None, faults);
     let built = built.map(|(site, listed)| Site { deny, ..site }.with_variants(listed));
     let paths = read_path_rules(&config, built.as_ref(), faults);
-    let site = built.filter(|_| faults.errors.len() == before)?;
+    let site = built?;
+    if faults.errors.len() != before {
+        return None;
+    }
     Some(Site { paths, ..site })
 }
 

@@ -177,7 +177,10 @@ fn set_lifetime(
     };
     let is_missing = status == StatusCode::NOT_FOUND && headers.contains_key(REPO_COMMIT);
     let is_cacheable = status.is_success() || status == StatusCode::NOT_MODIFIED || is_missing;
-    let Some(lifetime) = lifetime.filter(|_| is_cacheable) else { return };
+    let Some(lifetime) = lifetime else { return };
+    if !is_cacheable {
+        return;
+    }
     for name in [AGE, CACHE_CONTROL, EXPIRES, PRAGMA].iter().chain(&site.rules.targeted) {
         headers.remove(name);
     }
@@ -280,7 +283,8 @@ mod tests {
 
     #[test]
     fn commit_files_are_immutable_and_branch_files_expire() {
-        let (commit, branch) = ("max-age=31536000, immutable", "max-age=9");
+        let commit = "max-age=31536000, immutable";
+        let branch = "max-age=9";
         for (target, status, expected) in [
             (format!("/gpt2/resolve/{COMMIT}/a.json"), 200, commit),
             (format!("/org/gpt2/resolve/{COMMIT}/a/b.json?download=true"), 206, commit),
@@ -315,7 +319,8 @@ mod tests {
             (true, "cache-control: no-store", "cache-control: no-store"),
             (true, "cache-control: max-age=0", "cache-control: max-age=0"),
         ] {
-            let (site, mut found) = (site("shared"), headers(lines));
+            let site = site("shared");
+            let mut found = headers(lines);
             let request = AdaptedRequest { site: &site, target: "/a/resolve/main/b", is_anonymous };
             ModelHub.adapt(request, StatusCode::OK, &mut found);
             assert_eq!(found, headers(expected), "{is_anonymous} {lines}");

@@ -35,7 +35,10 @@ pub fn route<'a>(site: &Site, target: &'a str) -> Option<(OriginUrl, Cow<'a, str
 
 /// The name of the checksum database that a request to a Go proxy is for, and the target there.
 fn checksum_database<'a>(site: &Site, target: &'a str) -> Option<(&'a str, &'a str)> {
-    let named = target.strip_prefix("/sumdb/").filter(|_| site.preset.as_deref() == Some("go"))?;
+    let named = target.strip_prefix("/sumdb/")?;
+    if site.preset.as_deref() != Some("go") {
+        return None;
+    }
     let (name, rest) = named.split_at(named.find('/')?);
     // `go` needs only a successful status, and a checksum database has no `/supported` page.
     Some((name, if rest == "/supported" { "/latest" } else { rest }))

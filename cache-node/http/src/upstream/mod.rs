@@ -81,7 +81,8 @@ pub(crate) fn find_kind(site: &Site) -> UpstreamKind {
 
 /// Classifies a request for `target` with the client's `headers`.
 pub fn classify(site: &Site, target: &str, headers: &HeaderMap) -> RequestPolicy {
-    let (upstream, normal) = (select(site), target::normalize(target));
+    let upstream = select(site);
+    let normal = target::normalize(target);
     let digest = named_digest(site, target).map(|digest| digest.sha256);
     let mut policy = RequestPolicy {
         resource: resource(site, target),
@@ -138,7 +139,8 @@ pub fn target_by_digest(policy: &RequestPolicy, target: &str, digest: &Sha256) -
 /// What a target stands for. Requests for tokens are recognised at every kind of upstream.
 pub fn resource(site: &Site, target: &str) -> ResourceKind {
     let sent = site.routing.map_to_origin(target);
-    let (target, lower) = (target::normalize(&sent), decode_leniently(&sent));
+    let target = target::normalize(&sent);
+    let lower = decode_leniently(&sent);
     if registry::is_token_request(&lower)
         || hub::is_token_request(&lower)
         || packages::is_account_request(site, &sent)

@@ -164,7 +164,7 @@ pub fn document_type(site: &Site, target: &str) -> Option<&'static str> {
         let is_index = !site.links.is_empty() && link_routes::route(site, target).is_none();
         return is_index.then_some("application/json");
     }
-    unquoted_type(site).filter(|_| path.ends_with("/index.yaml"))
+    if path.ends_with("/index.yaml") { unquoted_type(site) } else { None }
 }
 
 /// The type of the site's documents whose links have no quotes, if it has such documents. Their links to

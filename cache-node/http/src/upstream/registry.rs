@@ -135,7 +135,10 @@ impl<'a> Reference<'a> {
     /// parameter to something outside of the repository.
     fn parse(target: &'a str) -> Option<Self> {
         let (path, mut parameters) = split_query(target);
-        let segments = plain_segments(path).filter(|_| parameters.all(|name| name == "ns"))?;
+        let segments = plain_segments(path)?;
+        if !parameters.all(|name| name == "ns") {
+            return None;
+        }
         let ["v2", ref repository @ .., kind, name] = segments[..] else { return None };
         let is_name = |text: &&str| {
             text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))

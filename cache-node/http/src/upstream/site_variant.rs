@@ -44,7 +44,7 @@ impl Site {
             is_cut_name && !has_script && readings.stays_in_folder(&self.paths[*at].paths)
         });
         let has_one_rival = is_cut_name && rivals.iter().all(|it| *it == folder);
-        let chosen = variant(route.or(folder.filter(|_| has_one_rival)));
+        let chosen = variant(route.or(if has_one_rival { folder } else { None }));
         let is_ordinary = has_one_rival || (!has_script && self.is_near_match(&readings, literal));
         let rules: Vec<_> = rivals.into_iter().chain([literal]).collect();
         let candidates: Vec<&Self> = rules.iter().map(|it| &**variant(*it)).collect();
@@ -60,7 +60,8 @@ impl Site {
         let keeps_own =
             is_in_folder && !chosen.request_headers.sets_more_than(&site.request_headers);
         let loses_header = |rule: Option<usize>| {
-            let (own, other) = (&chosen.request_headers, &variant(rule).request_headers);
+            let own = &chosen.request_headers;
+            let other = &variant(rule).request_headers;
             (own.sets_more_than(other) && !keeps_own) || (other.sets_more_than(own) && !is_ordinary)
         };
         site.is_ambiguous |=

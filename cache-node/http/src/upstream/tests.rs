@@ -162,7 +162,8 @@ fn only_the_configuration_of_an_index_is_declared_as_json() {
 
 #[test]
 fn a_download_path_keeps_the_token_of_the_repository_that_redirected_to_it() {
-    let (site, blob) = (site(REGISTRY), format!("/v2/team/app/blobs/sha256:{HEX}"));
+    let site = site(REGISTRY);
+    let blob = format!("/v2/team/app/blobs/sha256:{HEX}");
     let mut policy = classify(&site, &blob, &HeaderMap::new());
     policy.follow_redirect(&site, &blob, "/downloads/1");
     policy.follow_redirect(&site, "/downloads/1", "/v2/team/pkg/blobs/downloads/2");

@@ -88,7 +88,7 @@ pub fn normalize_authority(authority: &str, is_https: bool) -> Cow<'_, str> {
 pub fn is_host(authority: &str) -> bool {
     let host = host_of(authority);
     let after_host = &authority[host.len()..];
-    let after_dot = after_host.strip_prefix('.').filter(|_| !host.ends_with(']'));
+    let after_dot = if host.ends_with(']') { None } else { after_host.strip_prefix('.') };
     let is_port = |it: &str| !it.starts_with('+') && it.parse::<u16>().is_ok();
     let rest = after_dot.unwrap_or(after_host);
     !host.starts_with('*')

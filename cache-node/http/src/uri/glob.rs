@@ -7,7 +7,9 @@ pub(crate) fn glob_matches(glob: &str, text: &str) -> bool {
 
 /// Like [`glob_matches`], with a comparison for single bytes.
 pub(crate) fn glob_matches_by(glob: &[u8], text: &[u8], equals: impl Fn(&u8, &u8) -> bool) -> bool {
-    let (mut at, mut seen, mut star) = (0, 0, None);
+    let mut at = 0;
+    let mut seen = 0;
+    let mut star = None;
     while seen < text.len() {
         if glob.get(at) == Some(&b'*') {
             star = Some((at, seen));
@@ -44,7 +46,8 @@ mod tests {
         for (glob, text) in [("/a/*.js", "/a/b.jsx"), ("/a", "/ab"), ("/a*c", "/ab"), ("", "/")] {
             assert!(!glob_matches(glob, text), "{glob} {text}");
         }
-        let (glob, text) = ("*a".repeat(200), "a".repeat(1_000) + "b");
+        let glob = "*a".repeat(200);
+        let text = "a".repeat(1_000) + "b";
         assert!(!glob_matches(&glob, &text), "matching must not take exponential time");
     }
 }

@@ -64,7 +64,10 @@ impl RawTargetMark {
     /// Encodes a target that the URI parser would refuse, without its fragment; `None` for other
     /// targets.
     pub fn encode(&self, target: &[u8]) -> Option<String> {
-        let mark = self.0.as_ref().filter(|_| is_raw(target))?;
+        let mark = self.0.as_ref()?;
+        if !is_raw(target) {
+            return None;
+        }
         let target = target.split(|byte| *byte == b'#').next().unwrap_or_default();
         let mut encoded = String::with_capacity(mark.len() + target.len() + 16);
         encoded.push_str(mark);

@@ -149,7 +149,9 @@ impl<'a> PathReadings<'a> {
 
     /// Transforms each reading in every way, until no new reading appears.
     fn add_all(&mut self) {
-        let (mut path, mut done, mut bytes) = (self.literal.as_bytes().to_vec(), 0, 0);
+        let mut path = self.literal.as_bytes().to_vec();
+        let mut done = 0;
+        let mut bytes = 0;
         loop {
             let resolved = self.resolve_dots(&path);
             let changed = TRANSFORMATIONS.iter().filter_map(|transform| transform(&path));
@@ -224,7 +226,8 @@ fn map_segments(path: &[u8], change: fn(&[u8]) -> &[u8]) -> Option<Vec<u8>> {
 /// IIS reads `%u002e` as a dot.
 fn decode_utf16_escapes(path: &[u8]) -> Option<Vec<u8>> {
     path.windows(2).find(|pair| pair.eq_ignore_ascii_case(b"%u"))?;
-    let (mut decoded, mut rest) = (Vec::new(), path);
+    let mut decoded = Vec::new();
+    let mut rest = path;
     while let Some((&byte, after)) = rest.split_first() {
         let digits = after.get(1..5).filter(|_| rest[..2].eq_ignore_ascii_case(b"%u"));
         let code = digits.and_then(|it| u32::from_str_radix(str::from_utf8(it).ok()?, 16).ok());
@@ -245,7 +248,8 @@ fn fold_to_ascii(path: &[u8]) -> Option<Vec<u8>> {
     if path.is_ascii() {
         return None;
     }
-    let (mut shortened, mut rest) = (Vec::new(), path);
+    let mut shortened = Vec::new();
+    let mut rest = path;
     loop {
         let (byte, after) = match rest {
             [0xc0, low @ 0x80..=0xbf, after @ ..]

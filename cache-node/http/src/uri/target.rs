@@ -126,7 +126,7 @@ pub(super) fn pieces(target: &str) -> impl Iterator<Item = TargetByte> {
     std::iter::from_fn(move || {
         let (&byte, after) = rest.split_first()?;
         rest = after;
-        let digits = after.first_chunk::<2>().filter(|_| byte == b'%');
+        let digits = if byte == b'%' { after.first_chunk::<2>() } else { None };
         let encoded =
             digits.and_then(|digits| Some(TargetByte::Encoded(decode_hex(digits)?, *digits)));
         if encoded.is_some() {

@@ -113,7 +113,8 @@ mod tests {
     use super::*;
 
     fn steps(mut script: BodyScript) -> Vec<BodyScriptStep> {
-        let (mut sent, mut steps) = (0, Vec::new());
+        let mut sent = 0;
+        let mut steps = Vec::new();
         loop {
             let step = script.next(sent, 4);
             steps.push(step);

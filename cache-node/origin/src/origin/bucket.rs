@@ -96,7 +96,8 @@ mod tests {
 
     #[test]
     fn no_window_gets_more_than_its_rate_and_one_slice() {
-        let (rate, slice) = (1_000_000, 10_000);
+        let rate = 1_000_000;
+        let slice = 10_000;
         let mut bucket = TokenBucket::new(rate);
         let mut now = MS(0);
         let mut sent: Vec<(Duration, usize)> = Vec::new();

@@ -31,6 +31,9 @@ fn echoed_header(headers: &HeaderMap, name: &HeaderName) -> Option<(HeaderName, 
     let is_known = ECHOED_HEADERS.split(' ').any(|seen| seen == name.as_str());
     let is_shown = is_known || name.as_str().starts_with(TEST_PREFIX);
     let lines: Vec<&[u8]> = headers.get_all(name).iter().map(HeaderValue::as_bytes).collect();
-    let value = HeaderValue::from_bytes(&lines.join(&b", "[..])).ok().filter(|_| is_shown)?;
+    let value = HeaderValue::from_bytes(&lines.join(&b", "[..])).ok()?;
+    if !is_shown {
+        return None;
+    }
     Some((HeaderName::try_from(format!("x-seen-{name}")).ok()?, value))
 }

@@ -125,7 +125,8 @@ impl Stats {
     /// Sets every counter to zero. Replies in progress are no longer counted.
     pub fn reset(&self) {
         let mut document = self.document.lock();
-        let (instance, resets) = (document.instance.clone(), document.resets + 1);
+        let instance = document.instance.clone();
+        let resets = document.resets + 1;
         *document = StatsDocument { instance, resets, ..StatsDocument::default() };
     }
 

@@ -103,8 +103,11 @@ fn object_lines(explained: &Value) -> Vec<(&'static str, String)> {
         lines.push(("stored", format!("not on {node}")));
         return lines;
     }
-    let (tier, stored, chunks) = (text(&local["tier"]), &local["chunks_here"], &local["chunks"]);
-    let (age, lifetime) = (seconds(&local["age_ms"]), seconds(&local["lifetime_ms"]));
+    let tier = text(&local["tier"]);
+    let stored = &local["chunks_here"];
+    let chunks = &local["chunks"];
+    let age = seconds(&local["age_ms"]);
+    let lifetime = seconds(&local["lifetime_ms"]);
     let lacks_quorum = explained["quorum"].as_bool() == Some(false);
     let is_cut_off = explained["knows_all_purges"].as_bool().map_or(lacks_quorum, |knows| !knows);
     let state = match (local["fresh"].as_bool(), local["purged"].as_str()) {
@@ -113,7 +116,8 @@ fn object_lines(explained: &Value) -> Vec<(&'static str, String)> {
         (Some(true), _) => "fresh",
         _ => "stale",
     };
-    let (from, value) = (text(&local["lifetime_from"]), text(&local["lifetime_value"]));
+    let from = text(&local["lifetime_from"]);
+    let value = text(&local["lifetime_value"]);
     let holders = explained["holders"].as_array().into_iter().flatten();
     let names: Vec<_> = holders.map(|holder| text(&holder["node"])).collect();
     let none = if lacks_quorum { "others are unknown without a quorum" } else { "no other node" };

@@ -258,13 +258,15 @@ mod tests {
             socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
             socket
         };
-        let (refusing, silent) = (bind(), bind().listen(1).unwrap());
+        let refusing = bind();
+        let silent = bind().listen(1).unwrap();
         for address in [refusing.local_addr().unwrap(), silent.local_addr().unwrap()] {
             let url = format!("http://{address}/");
             let flags = GetArgs::augment_args(clap::Command::new("get"));
             let matches = flags.get_matches_from(["get", &url]);
             let args = <GetArgs as clap::FromArgMatches>::from_arg_matches(&matches).unwrap();
-            let (uri, limit) = (url.parse().unwrap(), Duration::from_secs(1));
+            let uri = url.parse().unwrap();
+            let limit = Duration::from_secs(1);
             let sent = request::send(&args, uri, &HeaderMap::new(), limit).await;
             let text = sent.unwrap_err().text();
             assert!(text.contains(&url) && text.contains("`edge.listen`"), "{text}");

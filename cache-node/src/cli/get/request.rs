@@ -110,12 +110,14 @@ pub(super) async fn write(
     let to_terminal = args.output.is_none() && io::stdout().is_terminal();
     let is_large = length.is_none_or(|length| length >= PROGRESS_BYTES);
     let has_progress = is_large && !args.silent && !to_terminal;
-    let (mut bytes, mut shown_at) = (0, clock::monotonic());
+    let mut bytes = 0;
+    let mut shown_at = clock::monotonic();
     loop {
         let frame = tokio::time::timeout(IDLE_TIMEOUT, body.frame()).await;
         let Some(frame) = frame.map_err(|_| timeout_error(&args.url, IDLE_TIMEOUT))? else { break };
         let frame = frame.map_err(|error| {
-            let (url, why) = (&args.url, error_chain(&error));
+            let url = &args.url;
+            let why = error_chain(&error);
             CliError::run(format!("{url}: the body was interrupted after {bytes} bytes: {why}"))
         })?;
         let Ok(data) = frame.into_data() else { continue };

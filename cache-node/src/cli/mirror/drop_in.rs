@@ -45,7 +45,8 @@ pub(super) fn apply(mirror: &MirrorFiles, ready: bool) -> Result<(), String> {
 /// CRI-O sends no `ns`, so the mirror's path names the registry. `insecure` allows plain HTTP for
 /// the mirror alone.
 fn file_text(mirror: &MirrorFiles) -> String {
-    let (address, port) = (mirror.address, mirror.port);
+    let address = mirror.address;
+    let port = mirror.port;
     let mut text = mirror.marker_line() + "\n";
     for registry in &mirror.registries {
         let prefix = registry.replace(':', "__");

@@ -105,7 +105,8 @@ mod tests {
 
     #[test]
     fn report_is_due_only_when_problems_change() {
-        let (start, later) = (Duration::ZERO, REPORT_INTERVAL);
+        let start = Duration::ZERO;
+        let later = REPORT_INTERVAL;
         for (last, problems, ran_for, due) in [
             (None, "", start, false),
             (None, "a", start, true),

@@ -195,7 +195,8 @@ pub(super) fn run(args: SiteArgs) -> Result<(), CliError> {
 impl SetArgs {
     /// Changes some keys of a site.
     async fn set_keys(self) -> Result<(), CliError> {
-        let (name, control) = (&self.what, &self.control);
+        let name = &self.what;
+        let control = &self.control;
         let path = format!("{PATH}/{name}");
         let found = match control.try_call(Method::GET, &path, Value::Null).await? {
             Ok(keys) => keys,
@@ -264,7 +265,8 @@ impl SetArgs {
             return Err(CliError::usage(what));
         }
         if sites.len() == 1 {
-            let ((name, site), expect) = (sites.remove(0), self.expect.map(|it| it.to_string()));
+            let (name, site) = sites.remove(0);
+            let expect = self.expect.map(|it| it.to_string());
             return self.put(&name, expect, site).await;
         }
         let with_name = |(name, mut keys): (String, Value)| {

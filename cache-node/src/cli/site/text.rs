@@ -118,7 +118,8 @@ docs  docs.test *.docs.test  http://o.test  file         7
     }
 
     fn report(waiting_for: Vec<String>) -> SiteReport {
-        let (name, revision) = ("docs".to_owned(), "12".to_owned());
+        let name = "docs".to_owned();
+        let revision = "12".to_owned();
         SiteReport {
             sites: vec![ChangedSite { name, change: "set", revision, applied_on: 2, waiting_for }],
         }

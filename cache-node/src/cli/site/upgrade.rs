@@ -71,8 +71,8 @@ impl UpgradeArgs {
 
 impl OutdatedSite {
     fn find(site: &Value) -> Option<Self> {
-        let (name, revision) =
-            (site["name"].as_str()?.to_owned(), site["revision"].as_str()?.to_owned());
+        let name = site["name"].as_str()?.to_owned();
+        let revision = site["revision"].as_str()?.to_owned();
         let keys = without_metadata(site.as_object()?.clone());
         let differences = compare(&name, &keys);
         differences.iter().any(|it| !it.is_user_set).then_some(Self {

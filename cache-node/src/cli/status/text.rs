@@ -33,7 +33,9 @@ pub(super) fn format_report(report: &ClusterReport, colours: bool) -> String {
         format_builds(report),
     ];
     let head = lines.into_iter().flatten().collect::<Vec<_>>().join("\n");
-    let (members, nodes, sites) = (member_table(report), node_table(report), site_table(report));
+    let members = member_table(report);
+    let nodes = node_table(report);
+    let sites = site_table(report);
     let plain = format!("{head}\n\n{members}\n{nodes}\n{sites}{}", format_totals(report));
     if colours { colourise(&plain, report) } else { plain }
 }

@@ -49,7 +49,8 @@ pub(super) fn run(args: &TopArgs) -> Result<(), CliError> {
         let message = "shoal top needs a terminal; use `shoal status --watch 2s` or `shoal status --json` instead";
         return Err(CliError::run(message));
     }
-    let (interval, timeout) = (args.interval, args.timeout);
+    let interval = args.interval;
+    let timeout = args.timeout;
     let query = move || {
         run_on_current_thread(async { Ok(fetch_report((&address, &trust), timeout).await) })
     };
@@ -80,7 +81,8 @@ fn watch(
     reports: &Receiver<Result<ClusterReport, String>>,
     first: ClusterReport,
 ) -> io::Result<()> {
-    let (mut tracker, mut screen_state) = (RateTracker::default(), ScreenState::default());
+    let mut tracker = RateTracker::default();
+    let mut screen_state = ScreenState::default();
     tracker.record(first);
     loop {
         terminal.draw(|frame| screen::draw(frame, &tracker, &screen_state))?;

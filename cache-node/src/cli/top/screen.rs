@@ -133,7 +133,8 @@ fn split_heights(room: u16, members: usize) -> (u16, u16) {
 }
 
 fn help(report: &ClusterReport, state: &ScreenState, lines: u16) -> String {
-    let (all, visible) = (report.members.len(), usize::from(lines.saturating_sub(1)));
+    let all = report.members.len();
+    let visible = usize::from(lines.saturating_sub(1));
     let order = format!(" q quit   s sort (by {})", ORDERS[state.order].0);
     if all <= visible && state.skipped == 0 {
         return order;
@@ -174,7 +175,8 @@ fn draw_head(
     now: &TrafficRates,
     error: Option<&str>,
 ) {
-    let (totals, recent) = (&report.totals, &report.totals.last_minute);
+    let totals = &report.totals;
+    let recent = &report.totals.last_minute;
     let (of_requests, of_bytes) = match recent.counts.requests {
         0 => (totals.request_offload_percent, totals.offload_percent),
         _ => (recent.request_offload_percent, recent.byte_offload_percent),

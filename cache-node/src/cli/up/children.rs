@@ -137,7 +137,8 @@ impl ChildProcesses {
         let mut process = command
             .spawn()
             .map_err(|error| CliError::run(format!("{name}: cannot be started: {error}")))?;
-        let (name, pid) = (name.to_owned(), process.id().unwrap_or_default());
+        let name = name.to_owned();
+        let pid = process.id().unwrap_or_default();
         let _stdin = process.stdin.take();
         self.processes.push(ChildProcess { name, kind, pid, process, _stdin });
         Ok(())
@@ -219,7 +220,9 @@ impl ChildProcess {
         let killed = self.process.kill().await;
         let how = killed
             .map_or_else(|error| format!("could not be killed: {error}"), |()| "was killed".into());
-        let (name, pid, deadline_s) = (&self.name, self.pid, STOP_DEADLINE.as_secs());
+        let name = &self.name;
+        let pid = self.pid;
+        let deadline_s = STOP_DEADLINE.as_secs();
         print_note(&format!(
             "shoal up: {name} (pid {pid}) did not stop within {deadline_s} s and {how}"
         ));

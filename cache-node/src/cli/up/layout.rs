@@ -130,7 +130,8 @@ impl ClusterLayout {
 
     fn write_record(&self, plan: &LocalClusterPlan) -> Result<(), CliError> {
         let count = |members: &[MemberPlan]| u16::try_from(members.len()).unwrap_or(u16::MAX);
-        let (super_nodes, nodes) = (count(&plan.super_nodes), count(&plan.nodes));
+        let super_nodes = count(&plan.super_nodes);
+        let nodes = count(&plan.nodes);
         let record =
             ClusterRecord::new(self.cluster_id.clone(), plan.base_port, super_nodes, nodes);
         let text = serde_json::to_string_pretty(&record)?;
@@ -144,7 +145,8 @@ impl ClusterLayout {
         member: &MemberPlan,
         tls: Option<&TlsFiles>,
     ) -> Value {
-        let (args, path) = (&plan.args, |path: &Path| path.to_string_lossy().into_owned());
+        let args = &plan.args;
+        let path = |path: &Path| path.to_string_lossy().into_owned();
         // Members find the cluster through the super-nodes, or through the nodes if there are none.
         let seeds = if plan.super_nodes.is_empty() { &plan.nodes } else { &plan.super_nodes };
         let secrets_dir = args.secrets_dir.as_ref().map(|dir| {

@@ -26,7 +26,8 @@ type DemoClient = Client<HttpConnector, Empty<Bytes>>;
 
 /// Requests objects of the demo origin from all edges in turn, at the rate of `--demo-load`.
 pub(super) async fn run(plan: &LocalClusterPlan) {
-    let (edges, rate) = (plan.nodes.iter().filter_map(|node| node.edge), plan.args.demo_load);
+    let edges = plan.nodes.iter().filter_map(|node| node.edge);
+    let rate = plan.args.demo_load;
     if rate == 0 || plan.demo_origin.is_none() {
         return;
     }

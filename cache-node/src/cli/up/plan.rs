@@ -219,8 +219,8 @@ fn check_settings(args: &UpArgs) -> Result<(), CliError> {
     ];
     for (path, value) in flags {
         if let (Some(key), Some(value)) = (keys::by_path(path), value) {
-            let (value, source) =
-                (SettingValue::Text(value.clone()), SettingSource::Flag(key.flag));
+            let value = SettingValue::Text(value.clone());
+            let source = SettingSource::Flag(key.flag);
             settings.set(key, Setting { value, source });
         }
     }

@@ -34,9 +34,12 @@ pub(super) async fn reconcile_site(
     let wanted = definition::all_keys(&plan.site);
     let given_file = layout.folder.join(APPLIED_FILE);
     let keep = || write_file(&given_file, &Value::Object(wanted.clone()).to_string());
-    let Some(admin) = plan.first_admin().filter(|_| is_old) else {
+    let Some(admin) = plan.first_admin() else {
         return keep().map(|()| None);
     };
+    if !is_old {
+        return keep().map(|()| None);
+    }
     let control = ControlArgs {
         target: AdminArgs { admin: format!("http://{admin}"), admin_ca: None },
         token_file: Some(layout.token_file()),
@@ -52,7 +55,8 @@ pub(super) async fn reconcile_site(
         SiteDecision::Same => return keep().map(|()| None),
         SiteDecision::Keep(origin, why) => (origin, why.to_owned()),
         SiteDecision::Update(revision) => {
-            let (path, site) = (format!("{path}?expect={revision}"), Value::Object(wanted.clone()));
+            let path = format!("{path}?expect={revision}");
+            let site = Value::Object(wanted.clone());
             let why = match control.try_call::<Value>(Method::PUT, &path, site).await {
                 Ok(Ok(_)) => {
                     keep()?;
@@ -131,7 +135,8 @@ mod tests {
         };
         let update = SiteDecision::Update("7".to_owned());
         let keep = |why| SiteDecision::Keep("http://old".to_owned(), why);
-        let (old, wanted) = (keys("http://old"), keys("http://new"));
+        let old = keys("http://old");
+        let wanted = keys("http://new");
         let decided = |found: &Value, given, has_flags| decide(found, &wanted, given, has_flags);
         assert_eq!(decided(&site("http://new", "index"), None, true), SiteDecision::Same);
         assert_eq!(decided(&site("http://old", "file"), None, true), update);

@@ -128,7 +128,8 @@ mod tests {
 
     fn facts(options: &UpArgs) -> LocalClusterSummary {
         let plan = LocalClusterPlan::new(options, None).unwrap();
-        let (data_dir, token_file) = (Path::new("/data"), Path::new("/data/admin-token"));
+        let data_dir = Path::new("/data");
+        let token_file = Path::new("/data/admin-token");
         LocalClusterSummary::new(&plan, data_dir, token_file, |name| Some(name.len() as u32))
     }
 

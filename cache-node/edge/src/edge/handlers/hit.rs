@@ -42,7 +42,8 @@ pub(crate) fn reply<'a>(
     let RequestParts { site, method, headers, .. } = request;
     let now_ms = clock::unix_ms();
     let hit = find(edge, request, now_ms)?;
-    let reply = match hit.note(|_| CachedHeaders::default()).filter(|_| wants_all(headers)) {
+    let cached = if wants_all(headers) { hit.note(|_| CachedHeaders::default()) } else { None };
+    let reply = match cached {
         Some(composed) => {
             let headers = composed.headers(hit.manifest().head(), hit.source(), now_ms);
             respond::whole(method, &hit, headers)
@@ -81,7 +82,9 @@ fn find<'a>(
     request: &'a RequestParts<'_>,
     now_ms: u64,
 ) -> Result<Hit, Option<CacheRequest<'a>>> {
-    let (site, method, headers) = (&request.site, &request.method, &*request.headers);
+    let site = &request.site;
+    let method = &request.method;
+    let headers = &*request.headers;
     if !request.uses_cache || site.origin_authorizes() || !site.allows(method) {
         return Err(None);
     }
@@ -200,7 +203,8 @@ mod tests {
     fn cached_headers_match_freshly_built_ones() {
         let config = "name = 'a'\nhosts = ['a.test']\norigin = 'http://o.test'";
         let site = Sites::new(vec![toml::from_str(config).unwrap()]).unwrap().get("a").unwrap();
-        let (head, composed) = (head(), CachedHeaders::default());
+        let head = head();
+        let composed = CachedHeaders::default();
         let sources = [ResponseSource::Disk, ResponseSource::Memory, ResponseSource::Memory];
         for (now_ms, source) in (10_000..70_000).step_by(250).zip(sources.into_iter().cycle()) {
             let object =

@@ -40,8 +40,8 @@ pub(crate) async fn forward(edge: &Edge, request: &ClientRequest, upload: Client
         Method::GET | Method::HEAD => "request",
         _ => "method",
     };
-    let (is_preflight, is_too_large) =
-        (is_unsigned_preflight(request), Arc::<AtomicBool>::default());
+    let is_preflight = is_unsigned_preflight(request);
+    let is_too_large = Arc::<AtomicBool>::default();
     let upload = (!upload.is_end_stream() && !is_preflight).then(|| {
         let usual = Duration::from_millis(edge.config.upload_silence_ms);
         let silence_max = if headers.is_grpc() { GRPC_SILENCE_MAX } else { usual };
@@ -53,7 +53,9 @@ pub(crate) async fn forward(edge: &Edge, request: &ClientRequest, upload: Client
     });
     let refuse = || Reply::refused(StatusCode::PAYLOAD_TOO_LARGE, "upload too large");
     if is_too_large.load(Ordering::Relaxed) {
-        if let Some(mut upload) = upload.filter(|_| !headers.contains_key(EXPECT)) {
+        if let Some(mut upload) = upload
+            && !headers.contains_key(EXPECT)
+        {
             drop(timeout(DISCARD_TIME_MAX, upload.stream.next()).await);
         }
         return refuse();
@@ -81,7 +83,7 @@ async fn send(edge: &Edge, request: &ClientRequest, mut body: Option<RequestBody
             edge.buffers.buffer_upload(request.site.buffer, &request.headers, upload).await;
         body = Some(buffered.map_err(|error| OriginError::Upload { reason: error.to_string() })?);
     }
-    let interims = request.interims.clone().filter(|_| !is_unsigned_preflight(request));
+    let interims = if is_unsigned_preflight(request) { None } else { request.interims.clone() };
     let sent = OriginRequest { interims, ..request.for_origin(body) };
     if invalidate::is_unsafe(&request.method) {
         return write::send(edge, request, sent).await;

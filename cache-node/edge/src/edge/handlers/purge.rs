@@ -62,7 +62,8 @@ pub(crate) type PurgeRefusals = LoggedRefusals<IpAddr, String>;
 
 /// Handles a request whose method is a purge at its site.
 pub(crate) async fn handle(edge: &Edge, request: &ClientRequest) -> Reply {
-    let (site, name) = (&request.site, request.site.name());
+    let site = &request.site;
+    let name = request.site.name();
     if !site.purge.is_enabled() {
         return match site.methods() {
             [] => Reply::refused(StatusCode::METHOD_NOT_ALLOWED, "purge is off"),
@@ -92,7 +93,8 @@ pub(crate) async fn handle(edge: &Edge, request: &ClientRequest) -> Reply {
         Err(error) => {
             // Few plug-ins show the response to their users.
             tracing::warn!(caller, site = name, %error, "a PURGE request is not supported");
-            let (text, detail) = (format!("{error}\n"), "detail=\"purge not supported\"");
+            let text = format!("{error}\n");
+            let detail = "detail=\"purge not supported\"";
             Reply::document(StatusCode::BAD_REQUEST, "text/plain; charset=utf-8", text, detail)
         }
     }
@@ -115,7 +117,8 @@ async fn purge_all(
     soft: bool,
     caller: &str,
 ) -> Reply {
-    let (site, count) = (request.site.name(), targets.len());
+    let site = request.site.name();
+    let count = targets.len();
     let purges =
         stream::iter(targets).map(|target| purge_and_record(edge, request, target, soft, caller));
     let purged = match purges.buffer_unordered(CONCURRENT_PURGES_MAX).try_collect::<Vec<_>>().await
@@ -172,7 +175,8 @@ async fn purge_target(
     target: PurgeTarget,
     soft: bool,
 ) -> Result<PurgeResult, RpcError> {
-    let (site, name) = (&request.site, request.site.name());
+    let site = &request.site;
+    let name = request.site.name();
     let matchers = match target {
         PurgeTarget::Url(url) => {
             let keys = request.purged_keys(edge, &url).into_iter();
@@ -201,7 +205,10 @@ fn authorized_caller(
     if request.client_address.is_some_and(|client| site.purge.allows(client)) {
         return Some(BY_ADDRESS.to_owned());
     }
-    let TokenPurges(authorize) = edge.token_purges.as_ref().filter(|_| site.purge.token)?;
+    let TokenPurges(authorize) = edge.token_purges.as_ref()?;
+    if !site.purge.token {
+        return None;
+    }
     let secret = request.headers.get(AUTHORIZATION)?.as_bytes();
     let (scheme, secret) = secret.split_at_checked(BEARER.len())?;
     if !scheme.eq_ignore_ascii_case(BEARER.as_bytes()) {

@@ -33,7 +33,8 @@ pub(crate) fn watch(
     let limit = if slow.has_failed_mirror(site, key) { SILENCE_AFTER_FAILURE } else { SILENCE_MAX };
     let guard = |body| {
         let marks = [Slowness::Stalled(key), Slowness::given_up(site)];
-        let (silence, slow) = (IdleTimer::new(limit), Arc::clone(slow));
+        let silence = IdleTimer::new(limit);
+        let slow = Arc::clone(slow);
         Box::pin(StallGuardedBody { body, silence, slow, marks }) as BodyStream
     };
     reply.response = reply.response.map(|body| body.map_stream(guard));

@@ -77,7 +77,8 @@ impl Tunnels {
         }
         open.insert(site.to_owned(), count + 1);
         self.gauge.inc();
-        let (open, gauge) = (Arc::clone(&self.open), self.gauge.clone());
+        let open = Arc::clone(&self.open);
+        let gauge = self.gauge.clone();
         Some(TunnelPermit { site: site.to_owned(), open, gauge })
     }
 
@@ -89,12 +90,15 @@ impl Tunnels {
 
 /// The protocol that the request may switch its connection to.
 pub(crate) fn requested_protocol(request: &ClientRequest, body: &impl Body) -> Option<String> {
-    let (site, method, headers) = (&request.site, &request.method, &request.headers);
+    let site = &request.site;
+    let method = &request.method;
+    let headers = &request.headers;
     let plain = request.version == Version::HTTP_11
         && *method == Method::GET
         && body.is_end_stream()
         && !headers.contains_key(TRANSFER_ENCODING);
-    site.upgrade.requested_protocol(headers).filter(|_| plain).map(str::to_owned)
+    let protocol = if plain { site.upgrade.requested_protocol(headers) } else { None };
+    protocol.map(str::to_owned)
 }
 
 /// Asks the origin to switch protocols and, if it does, upgrades the client's connection too.
@@ -161,7 +165,8 @@ async fn wait_until_unneeded(
     idle: Duration,
     leaving: &AtomicBool,
 ) -> &'static str {
-    let (mut seen, mut since) = (0, clock::monotonic());
+    let mut seen = 0;
+    let mut since = clock::monotonic();
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let now = moved.load(Ordering::Relaxed);

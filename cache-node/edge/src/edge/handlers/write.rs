@@ -66,9 +66,12 @@ fn build_write(
     site: Arc<Site>,
     sent: OriginRequest,
 ) -> BoxFuture<'static, OriginResult> {
-    let (fetcher, sites, secret) = (edge.fetcher.clone(), Arc::clone(&edge.sites), edge.secret);
-    let (method, authority, target) =
-        (sent.method.clone(), sent.client_authority.clone(), sent.target.clone());
+    let fetcher = edge.fetcher.clone();
+    let sites = Arc::clone(&edge.sites);
+    let secret = edge.secret;
+    let method = sent.method.clone();
+    let authority = sent.client_authority.clone();
+    let target = sent.target.clone();
     Box::pin(async move {
         let response = fetcher.origin().fetch(&site, sent, false).await?;
         let write = ClientWrite { method: &method, client_authority: &authority, target: &target };

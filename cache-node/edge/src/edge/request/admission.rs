@@ -67,7 +67,8 @@ fn check_signature(
     request: &RequestParts<'_>,
     signed: &SignedForm<'_>,
 ) -> Result<(), Refusal> {
-    let (RequestParts { site, method, .. }, url) = (request, signed.url(request));
+    let RequestParts { site, method, .. } = request;
+    let url = signed.url(request);
     let is_open = site.signed_urls.unsigned_prefixes.iter().any(|prefix| url.is_under(prefix));
     if is_open || is_edge_purge(site, method) || is_unsigned_preflight(request) {
         return Ok(());

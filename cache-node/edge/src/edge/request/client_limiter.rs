@@ -44,7 +44,8 @@ pub(crate) struct ClientLimiter {
 
 impl ClientLimiter {
     pub(crate) fn new(metrics: EdgeMetrics) -> Arc<Self> {
-        let (shards, hasher) = (Default::default(), RandomState::new());
+        let shards = Default::default();
+        let hasher = RandomState::new();
         Arc::new(Self { shards, hasher, start: clock::monotonic(), metrics })
     }
 
@@ -82,7 +83,8 @@ impl ClientLimiter {
         request: &RequestParts<'_>,
     ) -> Option<Arc<MissGate>> {
         let bucket = self.find_bucket(request, ClientLimit::Misses)?;
-        let (limiter, site) = (Arc::clone(self), Arc::clone(&request.site));
+        let limiter = Arc::clone(self);
+        let site = Arc::clone(&request.site);
         Some(Arc::new(MissGate::new(move || {
             if limiter.take_token(bucket) {
                 return MissCharge::Paid;
@@ -183,7 +185,8 @@ mod tests {
         let take =
             |client: usize| limiter.take_token(Bucket { id: (client * SHARDS) as u64, rate });
         let drain = |client| (0..3_600).take_while(|_| take(client)).count();
-        let (idle, busy) = (0, 1);
+        let idle = 0;
+        let busy = 1;
         assert_eq!((drain(idle), drain(busy)), (3_600, 3_600));
         for client in 2..3 * BUCKETS_MAX {
             assert!(take(client));

@@ -67,7 +67,7 @@ impl ClientRequest {
     /// Waits for `response`, while informational responses go to the client.
     pub(crate) fn relay_interims<F: Future>(&self, response: F) -> impl Future<Output = F::Output> {
         // An HTTP/2 stream sends its informational responses itself.
-        let interims = self.interims.clone().filter(|_| self.version < Version::HTTP_2);
+        let interims = if self.version < Version::HTTP_2 { self.interims.clone() } else { None };
         self.connection.interim_writer.relay(interims, response)
     }
 

@@ -33,7 +33,8 @@ impl<'a> RequestHead<'a> {
 
     /// Borrows the head of an HTTP/1.1 `GET` whose target is a path.
     pub(crate) fn plain_get(target: &'a str, headers: &'a HeaderMap) -> Self {
-        let (method, version) = (&Method::GET, Version::HTTP_11);
+        let method = &Method::GET;
+        let version = Version::HTTP_11;
         Self { method, authority: None, target: Cow::Borrowed(target), version, headers }
     }
 }

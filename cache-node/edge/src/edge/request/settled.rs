@@ -177,7 +177,8 @@ impl<'a> Deref for SettledRequest<'a> {
 impl RequestParts<'_> {
     /// How the client reached the site.
     pub(crate) fn front(&self) -> ClientEndpoint<'_> {
-        let (address, secure) = (self.connection_address, self.secure);
+        let address = self.connection_address;
+        let secure = self.secure;
         ClientEndpoint { address, secure, authority: &self.authority }
     }
 

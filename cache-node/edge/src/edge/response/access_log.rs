@@ -172,8 +172,11 @@ impl AccessEntry {
         let date = date::format(self.at_ms);
         let [day, month, year, time] =
             [5..7, 8..11, 12..16, 17..25].map(|part| date.get(part).unwrap_or_default());
-        let (method, target) = (self.method.as_str(), escape(&self.target));
-        let (version, status, bytes) = (self.version, self.status.as_u16(), self.bytes);
+        let method = self.method.as_str();
+        let target = escape(&self.target);
+        let version = self.version;
+        let status = self.status.as_u16();
+        let bytes = self.bytes;
         write!(
             line,
             " - - [{day}/{month}/{year}:{time} +0000] \
@@ -401,7 +404,8 @@ mod tests {
     #[tokio::test]
     async fn client_secrets_are_redacted() {
         let folder = tempfile::tempdir().unwrap();
-        let (path, mark) = (folder.path().join("access.log"), RawTargetMark::generate(|_| Ok(())));
+        let path = folder.path().join("access.log");
+        let mark = RawTargetMark::generate(|_| Ok(()));
         for format in [AccessFormat::Json, AccessFormat::Common, AccessFormat::Combined] {
             let lost = IntCounter::new("lost", "lost").unwrap();
             let opened = AccessLog::open(&path, format, AccessAddresses::None, lost).await;

@@ -69,7 +69,8 @@ impl AccessLineSender {
     /// Queues a line, which ends in a line feed.
     pub(super) fn send(&self, line: &[u8]) {
         let mut state = self.queue.state.lock();
-        let (before, after) = (state.text.len(), state.text.len() + line.len());
+        let before = state.text.len();
+        let after = state.text.len() + line.len();
         if after > QUEUED_BYTES_MAX {
             return self.lost.inc();
         }
@@ -100,7 +101,8 @@ pub(super) async fn open_queue(
     path: &Path,
     lost: IntCounter,
 ) -> io::Result<(AccessLineSender, AccessLines)> {
-    let (queue, file) = (Arc::default(), open_for_appending(path).await?);
+    let queue = Arc::default();
+    let file = open_for_appending(path).await?;
     let lines = AccessLines { queue: Arc::clone(&queue), path: path.to_owned(), file };
     Ok((AccessLineSender { queue, lost }, lines))
 }
@@ -113,7 +115,8 @@ impl AccessLines {
     /// Writes lines until the log is dropped. Reopens the file by its name whenever `reopen`
     /// changes, for log rotation.
     pub async fn write(mut self, mut reopen: watch::Receiver<u64>) {
-        let (mut batch, mut is_last) = (Vec::new(), false);
+        let mut batch = Vec::new();
+        let mut is_last = false;
         while !is_last {
             tokio::select! {
                 biased;
@@ -159,7 +162,8 @@ mod tests {
     async fn lines_reach_the_file_in_order_and_requests_never_wait() {
         let folder = tempfile::tempdir().unwrap();
         let (sender, lines) = open_in(folder.path()).await;
-        let (line, room) = (|number: usize| format!("{number:1023}\n"), QUEUED_BYTES_MAX / 1024);
+        let line = |number: usize| format!("{number:1023}\n");
+        let room = QUEUED_BYTES_MAX / 1024;
         (0..room + 5).for_each(|number| sender.send(line(number).as_bytes()));
         assert_eq!(sender.lost.get(), 5);
         drop(sender);

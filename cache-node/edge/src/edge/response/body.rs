@@ -85,7 +85,9 @@ impl ClientBody {
 
     fn abort(&mut self, error: BodyError) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         self.source = ClientBodySource::default();
-        if let Some(in_flight) = self.in_flight.as_ref().filter(|_| self.resets) {
+        if let Some(in_flight) = self.in_flight.as_ref()
+            && self.resets
+        {
             in_flight.connection.resets.store(true, Ordering::Relaxed);
         }
         tracing::info!(%error, "a response body failed; aborting the connection");

@@ -113,7 +113,8 @@ impl BufferPool {
             return Ok(body);
         }
         let pause = Duration::from_millis(config.request_pause_ms);
-        let (mut pieces, mut read_bytes) = (VecDeque::new(), 0);
+        let mut pieces = VecDeque::new();
+        let mut read_bytes = 0;
         while read_bytes < config.request_bytes && self.has_room(1) {
             let Ok(piece) = tokio::time::timeout(pause, body.stream.next()).await else { break };
             let Some(bytes) = piece.transpose()? else {

@@ -80,8 +80,9 @@ impl Filter for DocumentLinks {
         headers: &mut HeaderMap,
     ) -> Transform {
         links::adapt_headers(site, front, headers);
-        let (site, secure, authority) =
-            (Arc::clone(site), front.secure, front.authority.to_owned());
+        let site = Arc::clone(site);
+        let secure = front.secure;
+        let authority = front.authority.to_owned();
         Box::new(move |body| {
             let front = ClientEndpoint { address: None, secure, authority: &authority };
             rewrite_links(LinkRewriter::new(Arc::clone(&site), front), body)
@@ -193,7 +194,8 @@ pub(crate) fn transform(site: &Arc<Site>, front: ClientEndpoint<'_>, fetched: Fe
             let transform = compose(object.head.status, &mut headers);
             let headers = hop::to_stored(&headers);
             let head = ObjectHead { headers, length: None, ..ObjectHead::clone(&object.head) };
-            let (tier, lookup) = (object.tier, object.lookup);
+            let tier = object.tier;
+            let lookup = object.lookup;
             let body = move |_| transform(object.body(None));
             Fetched::Object(FetchedObject::new(head.into(), tier, lookup, body))
         }

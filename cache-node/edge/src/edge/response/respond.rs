@@ -288,7 +288,8 @@ pub(crate) fn serialize_hit_head(
     chain_id: Option<ChainId>,
     now_ms: u64,
 ) -> Option<SerializedHead> {
-    let (head, source) = (hit.manifest().head(), hit.source());
+    let head = hit.manifest().head();
+    let source = hit.source();
     let status = object_status(head);
     let mut headers = hit_headers(head, source, now_ms);
     filters::edit(site, front, status, &mut headers);
@@ -336,7 +337,8 @@ pub(crate) fn object(
     now_ms: u64,
 ) -> Reply {
     let head = Arc::clone(&object.head);
-    let (tier, lookup) = (object.tier, object.lookup);
+    let tier = object.tier;
+    let lookup = object.lookup;
     let without_body = |status| {
         let mut headers = conditional::not_modified_headers(&head.headers);
         add_cache_headers(&mut headers, &head, tier, lookup, now_ms);
@@ -451,7 +453,7 @@ fn passed(request: &ClientRequest, response: OriginResponse, why: ForwardReason)
     }
     let mut body = ClientBody::stream(body, length);
     if accepts_trailers(&request.headers) {
-        let names = trailers.declared.clone().filter(|_| length.is_none());
+        let names = if length.is_none() { trailers.declared.clone() } else { None };
         headers.extend(names.map(|names| (TRAILER, names)));
         body.trailers = Some(trailers);
     }
@@ -465,7 +467,9 @@ fn is_bodyless(method: &Method, status: StatusCode) -> bool {
 /// Sets `Content-Length` if the response may have one (RFC 9110 section 8.6).
 fn set_content_length(headers: &mut HeaderMap, status: StatusCode, length: Option<u64>) {
     headers.remove(CONTENT_LENGTH);
-    if let Some(length) = length.filter(|_| !is_bodyless(&Method::GET, status)) {
+    if let Some(length) = length
+        && !is_bodyless(&Method::GET, status)
+    {
         headers.insert(CONTENT_LENGTH, HeaderValue::from(length));
     }
 }

@@ -128,7 +128,8 @@ async fn a_signature_allows_no_write_and_a_purge_needs_none() {
 #[tokio::test]
 async fn a_replaced_or_deleted_key_stops_working_on_the_fast_path() {
     let site = GuardedSite::start(SIGNED).await;
-    let (signed, file) = (sign_video(0, "k0", u64::MAX), site.rig.secrets.path().join("k0"));
+    let signed = sign_video(0, "k0", u64::MAX);
+    let file = site.rig.secrets.path().join("k0");
     site.store(&signed).await;
     let wait_for_status = async |status| {
         let start = clock::monotonic();

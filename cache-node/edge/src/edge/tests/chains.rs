@@ -25,7 +25,8 @@ async fn start(cache_status: &'static str) -> (EdgeRig, Arc<Mutex<String>>) {
 
 /// The head of the response to a request that may take the fast path.
 async fn get_via_fast_path(rig: &EdgeRig, lines: &str) -> RawResponse {
-    let (mut stream, mut head) = (rig.connect().await, Vec::new());
+    let mut stream = rig.connect().await;
+    let mut head = Vec::new();
     let request = format!("GET /x HTTP/1.1\r\nHost: a.test\r\n{lines}\r\n");
     stream.write_all(request.as_bytes()).await.unwrap();
     while !head.ends_with(b"\r\n\r\n") {

@@ -61,7 +61,8 @@ impl OneNodeCluster {
         origin: OriginClient,
         origin_metrics: OriginMetrics,
     ) -> Self {
-        let (data, tasks) = (TempDir::new().unwrap(), Tasks::new());
+        let data = TempDir::new().unwrap();
+        let tasks = Tasks::new();
         let metrics = Metrics::new().unwrap();
         let (store, seed) = tokio::join!(
             open_store(create_folder(data.path(), "store"), &metrics),

@@ -37,7 +37,8 @@ async fn parking_loses_no_request() {
     let config = EdgeConfig { park_ms: 20, ..EdgeConfig::default() };
     let mut stream = tokio::net::TcpStream::connect(rig.add_edge(config).await).await.unwrap();
     let request = |path| format!("GET {path} HTTP/1.1\r\nHost: a.test\r\n\r\n");
-    let (first, second) = (request("/2"), request("/3"));
+    let first = request("/2");
+    let second = request("/3");
     let (half, rest) = second.split_at(20);
     // Four writes: a whole request, a request with half of the next, the other half, and a final
     // request.
@@ -179,8 +180,10 @@ async fn every_response_has_a_line_in_the_access_log() {
         AccessLog::open(&path, AccessFormat::Common, AccessAddresses::Truncated, lost)
             .await
             .unwrap();
-    let (sites, metrics) = (rig.edge.sites.clone(), rig.edge.metrics.clone());
-    let (config, fetcher) = (EdgeConfig::default(), rig.edge.fetcher.clone());
+    let sites = rig.edge.sites.clone();
+    let metrics = rig.edge.metrics.clone();
+    let config = EdgeConfig::default();
+    let fetcher = rig.edge.fetcher.clone();
     let mut edge = crate::edge::Edge::new(config, sites, [7; 32], fetcher, metrics);
     edge.access = Some(std::sync::Arc::new(log));
     let edge = std::sync::Arc::new(edge);

@@ -41,7 +41,8 @@ async fn get_and_store(rig: &EdgeRig, path: &str, lines: &str) -> RawResponse {
 async fn no_spelling_changes_the_page_of_the_next_client() {
     let keys = "key = { headers = [\"x-tenant\"], cookies = [\"lang\"] }\nforwarded.send = \"x-forwarded\"";
     let rig = start_rig(keys).await;
-    let (host, page) = ("Host: a.test\r\n", "a.test | a.test");
+    let host = "Host: a.test\r\n";
+    let page = "a.test | a.test";
     for (number, (odd, usual, more)) in [
         ("X-Tenant: b\r\nConnection: x-tenant", "X-Tenant: b", " | b"),
         ("X_Tenant: b", "Accept: */*", ""),

@@ -55,7 +55,8 @@ async fn hits_are_the_same_however_their_requests_arrive() {
         let last = request.replacen("\r\n", "\r\nConnection: close\r\n", 1);
         let (half, rest) = request.split_at(30);
         let mut client = TcpStream::connect(address).await.unwrap();
-        let (three, with_half) = (request.repeat(3), format!("{request}{half}"));
+        let three = request.repeat(3);
+        let with_half = format!("{request}{half}");
         for piece in [&*three, &*with_half, rest, &*request, &*last] {
             client.write_all(piece.as_bytes()).await.unwrap();
             tokio::time::sleep(Duration::from_millis(60)).await;
@@ -82,7 +83,8 @@ async fn send_to_fast_path(edge: &Edge, request: &str) -> RawResponse {
     let source = ConnectionSource { address: Some(address.ip()), ..Default::default() };
     let opened = ParkedConnection::open(socket, source, Duration::from_secs(30));
     let plain = PlainClient::new(opened.await.unwrap().0, &edge.config);
-    let (never, mut text) = (CancellationToken::new(), String::new());
+    let never = CancellationToken::new();
+    let mut text = String::new();
     let served = async { plain.serve(edge, &never, &never).await.is_none() };
     let (is_served, read) = tokio::join!(served, client.read_to_string(&mut text));
     assert!(is_served, "the request was left to hyper");
@@ -111,7 +113,8 @@ async fn logged_hits_stay_on_the_fast_path_and_get_the_same_lines() {
     let config = EdgeConfig::default();
     let mut edge = Edge::new(config, sites.clone(), [7; 32], fetcher.clone(), metrics.clone());
     edge.access = Some(Arc::new(log));
-    let (edge, (listener, address)) = (Arc::new(edge), bind().await);
+    let edge = Arc::new(edge);
+    let (listener, address) = bind().await;
     rig.tasks.spawn("edge", serve(listener, Arc::clone(&edge), rig.tasks.clone()));
     rig.tasks.spawn("access-log", lines.write(tokio::sync::watch::channel(0).1));
     let read_line = async |response: RawResponse| {

@@ -130,7 +130,8 @@ const TAGGED_PAGES: [&str; 3] = ["/mine/a", "/mine/b", "/c"];
 
 #[tokio::test]
 async fn plug_ins_purge_what_they_name_or_are_refused() {
-    let (by_address, by_token) = ("{ from = [\"127.0.0.0/8\"] }", "{ token = true }");
+    let by_address = "{ from = [\"127.0.0.0/8\"] }";
+    let by_token = "{ token = true }";
     for (allowed, start, header, status, kept) in [
         (by_address, "PURGE /", "xkey: /mine/a /c", 200, [false, true, false]),
         (by_address, "BAN /", "xkey: (^|,)(/c)(,|$)", 200, [true, true, false]),

@@ -257,10 +257,12 @@ where
     let log = RequestLog::default();
     let (listener, origin) = bind().await;
     let origins = Tasks::new();
-    let (tasks, seen) = (origins.clone(), Arc::clone(&log));
+    let tasks = origins.clone();
+    let seen = Arc::clone(&log);
     origins.spawn_until_stopped("origin", async move {
         while let Ok((stream, _)) = listener.accept().await {
-            let (answer, seen) = (answer.clone(), Arc::clone(&seen));
+            let answer = answer.clone();
+            let seen = Arc::clone(&seen);
             let service = service_fn(move |request: Request<Incoming>| {
                 let line = format!("{} {}", request.method(), request.uri());
                 seen.lock().unwrap().push(line);

@@ -30,7 +30,8 @@ fn load(folder: &Path) -> EdgeTls {
 async fn listen_tls(rig: &EdgeRig, tls: Arc<EdgeTls>) -> std::net::SocketAddr {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let (edge, tasks) = (rig.edge.clone(), rig.tasks.clone());
+    let edge = rig.edge.clone();
+    let tasks = rig.tasks.clone();
     rig.tasks.spawn("edge-tls", serve(ClientListener { listener, tls: Some(tls) }, edge, tasks));
     address
 }
@@ -149,7 +150,8 @@ fn write_files(folder: &Path, host: &str, [cert, key]: [&str; 2]) -> Certificate
 #[tokio::test]
 async fn each_host_gets_its_certificate_from_the_directory() {
     let folder = tempfile::tempdir().unwrap();
-    let (default, path) = (write_certificate(folder.path()), folder.path().join("more"));
+    let default = write_certificate(folder.path());
+    let path = folder.path().join("more");
     let pair = write_files(&path, "b.test", ["b.test.crt", "b.test.key"]);
     let certbot = write_files(&path, "*.c.test", ["c/fullchain.pem", "c/privkey.pem"]);
     // Kubernetes links each Secret's folder to a hidden one.
@@ -210,7 +212,8 @@ async fn a_broken_certificate_delays_no_other() {
 fn invalid_pem_files_are_named_in_the_error() {
     let folder = tempfile::tempdir().unwrap();
     write_certificate(folder.path());
-    let (cert, key) = (folder.path().join("cert.pem"), folder.path().join("key.pem"));
+    let cert = folder.path().join("cert.pem");
+    let key = folder.path().join("key.pem");
     for (cert, key, named) in
         [(&key, &key, "key.pem"), (&cert, &cert, "cert.pem"), (&cert, &cert.join("x"), "x")]
     {

@@ -98,7 +98,8 @@ async fn an_allowed_protocol_is_carried_both_ways() {
 #[tokio::test]
 async fn tunnels_have_a_count_limit_and_an_idle_timeout() {
     let rig = EdgeRig::with_site(&echo("websocket").await, ALLOWED).await;
-    let (mut first, mut second) = (open_tunnel(&rig).await, open_tunnel(&rig).await);
+    let mut first = open_tunnel(&rig).await;
+    let mut second = open_tunnel(&rig).await;
     let mut third = rig.connect().await;
     third.write_all(UPGRADE_REQUEST.as_bytes()).await.unwrap();
     let refused = head(&mut third).await;

@@ -156,7 +156,9 @@ impl WriteBatch {
         let count = if self.shared.is_empty() && more.is_empty() {
             ready!(Pin::new(to).poll_write(cx, &self.copied[self.sent..]))?
         } else {
-            let (mut all, mut used, mut at) = ([IoSlice::new(&[]); PIECES_MAX], 0, self.sent);
+            let mut all = [IoSlice::new(&[]); PIECES_MAX];
+            let mut used = 0;
+            let mut at = self.sent;
             let mut add = |piece| {
                 all[used] = IoSlice::new(piece);
                 used += 1;
@@ -296,8 +298,10 @@ mod tests {
             prop_assert!(to.received == bytes);
             prop_assert!(batch.is_empty() && batch.copied.capacity() == 0);
             // Repeat with tracked buffers.
-            let (bytes, lent) = (Bytes::from(bytes), BodyBuffers::default());
-            let (one, other) = (bytes.slice(..length / 3), bytes.slice(length / 3..));
+            let bytes = Bytes::from(bytes);
+            let lent = BodyBuffers::default();
+            let one = bytes.slice(..length / 3);
+            let other = bytes.slice(length / 3..);
             [one, other].iter().for_each(|part| lent.track(part));
             let mut to = LimitedWriter { write_limits: again, received: Vec::new(), writes: 0 };
             send_tracked(&mut batch, &mut to, &bytes, &sizes, &lent);
@@ -309,7 +313,9 @@ mod tests {
     #[test]
     fn known_bodies_are_not_copied_and_forgotten_once_written() {
         let mut to = LimitedWriter { write_limits: vec![0], received: Vec::new(), writes: 0 };
-        let (mut batch, lent, frame) = (WriteBatch::default(), BodyBuffers::default(), 16 * 1024);
+        let mut batch = WriteBatch::default();
+        let lent = BodyBuffers::default();
+        let frame = 16 * 1024;
         let body = Bytes::from(vec![7; 4 * frame]);
         lent.track(&body);
         let mut cx = Context::from_waker(Waker::noop());

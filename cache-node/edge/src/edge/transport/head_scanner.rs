@@ -245,7 +245,8 @@ fn find_line(read: &[u8]) -> Option<usize> {
 /// Returns the offset just past the empty line that ends a head. If the head is incomplete, returns
 /// how `read` ends.
 fn find_end(tail: HeadTail, read: &[u8]) -> Result<usize, HeadTail> {
-    let (mut at, mut tail) = (0, tail);
+    let mut at = 0;
+    let mut tail = tail;
     loop {
         match (tail, read.get(at)) {
             (_, None) => return Err(tail),
@@ -310,8 +311,10 @@ mod tests {
     /// Returns what hyper reads if a client sends `pieces`. After each head, hyper reports the
     /// length of the body from `X-Body`.
     fn read_by_hyper(pieces: &[&[u8]], room: usize) -> Vec<u8> {
-        let (mut heads, next_body) = (HeadScanner::new(mark()), NextBodyLength::default());
-        let (mut got, mut parsed) = (Vec::new(), 0);
+        let mut heads = HeadScanner::new(mark());
+        let next_body = NextBodyLength::default();
+        let mut got = Vec::new();
+        let mut parsed = 0;
         let mut cx = Context::from_waker(Waker::noop());
         let mut parse = |got: &[u8]| {
             let new = got.get(parsed..).unwrap_or_default();
@@ -382,7 +385,8 @@ mod tests {
 
     #[test]
     fn ordinary_request_is_not_copied() {
-        let (mut heads, next_body) = (HeadScanner::new(mark()), NextBodyLength::default());
+        let mut heads = HeadScanner::new(mark());
+        let next_body = NextBodyLength::default();
         let request = b"GET /a?b=%22 HTTP/1.1\r\nIf-None-Match: \"1\"\r\n\r\n";
         for _ in 0..3 {
             assert_eq!(heads.pass(request, &next_body), request.len());
@@ -396,12 +400,14 @@ mod tests {
     #[test]
     fn after_the_last_request_nothing_is_changed() {
         let raw = b"GET /a<b HTTP/1.1\r\n\r\n";
-        let (mut heads, next_body) = (HeadScanner::new(mark()), NextBodyLength::default());
+        let mut heads = HeadScanner::new(mark());
+        let next_body = NextBodyLength::default();
         assert_eq!(heads.pass(b"GET / HTTP/1.1\r\n\r\n", &next_body), 18);
         next_body.set(None);
         assert_eq!(heads.pass(raw, &next_body), raw.len());
         // hyper expects more bytes after what looks like a complete head.
-        let (mut heads, next_body) = (HeadScanner::new(mark()), NextBodyLength::default());
+        let mut heads = HeadScanner::new(mark());
+        let next_body = NextBodyLength::default();
         assert_eq!(heads.pass(b"GET / HTTP/1.1\r\n\r\n", &next_body), 18);
         assert_eq!(heads.pass(raw, &next_body), raw.len());
     }
@@ -416,7 +422,8 @@ mod tests {
             (b"\r\nGET", false),
             (&[b'a'; HEAD_BYTES_MAX], true),
         ] {
-            let (mut heads, next_body) = (HeadScanner::new(mark()), NextBodyLength::default());
+            let mut heads = HeadScanner::new(mark());
+            let next_body = NextBodyLength::default();
             let expected = if passes { sent.len() } else { 0 };
             assert_eq!(heads.pass(sent, &next_body), expected, "{sent:?}");
         }

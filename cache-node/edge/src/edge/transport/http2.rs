@@ -100,7 +100,8 @@ impl Http2Stream {
         let ParkedConnection { socket, client, since, read } = opened;
         let limit = Duration::from_millis(config.stall_ms);
         let connection = ClientConnection::new(&socket, client, since, true);
-        let (batch, stall) = (WriteBatch::default(), IdleTimer::new(limit));
+        let batch = WriteBatch::default();
+        let stall = IdleTimer::new(limit);
         let state = Mutex::new(Http2SocketState { socket, read, batch, written: 0, stall });
         let watchdog = IdleWatchdog::new(since, limit, Duration::from_millis(config.idle_ms));
         let timer = Box::pin(tokio::time::sleep(watchdog.check_interval()));

@@ -88,7 +88,8 @@ mod tests {
         executor.run(async move { waker.wake() });
         assert_eq!(wakes.0.load(Ordering::SeqCst), 0);
 
-        let (waker, (done, is_done)) = (executor.create_waker(), oneshot::channel());
+        let waker = executor.create_waker();
+        let (done, is_done) = oneshot::channel();
         executor.run(async move {
             tokio::task::yield_now().await;
             waker.wake();

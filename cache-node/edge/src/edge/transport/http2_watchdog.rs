@@ -110,7 +110,8 @@ mod tests {
     #[test]
     fn idle_and_blocked_connections_have_separate_limits() {
         let find_first_action = |activity| {
-            let (start, seconds) = (clock::monotonic(), Duration::from_secs);
+            let start = clock::monotonic();
+            let seconds = Duration::from_secs;
             let mut watchdog = IdleWatchdog::new(start, seconds(60), seconds(75));
             (0..100)
                 .find(|it| watchdog.check(start + seconds(*it), activity) != WatchdogAction::Keep)

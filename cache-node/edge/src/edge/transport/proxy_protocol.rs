@@ -71,7 +71,8 @@ enum ParsedProxyHeader {
 /// # Errors
 /// `InvalidData` if the connection begins with anything else.
 pub(crate) async fn read_proxy_header(stream: &mut TcpStream) -> io::Result<ConnectionSource> {
-    let (mut bytes, mut consumed) = ([0; V1_BYTES_MAX], 0);
+    let mut bytes = [0; V1_BYTES_MAX];
+    let mut consumed = 0;
     loop {
         let end = consumed + stream.peek(&mut bytes[consumed..]).await?;
         if end == consumed {
@@ -197,7 +198,8 @@ mod tests {
 
     /// Valid headers with their sources.
     fn examples() -> Vec<(Vec<u8>, Option<IpAddr>)> {
-        let (four, six) = ("192.0.2.7".parse().ok(), "2001:db8::7".parse::<Ipv6Addr>().unwrap());
+        let four = "192.0.2.7".parse().ok();
+        let six = "2001:db8::7".parse::<Ipv6Addr>().unwrap();
         let addresses = [192, 0, 2, 7, 10, 0, 0, 1, 0, 9, 0, 80];
         vec![
             (b"PROXY TCP4 192.0.2.7 10.0.0.1 4711 80\r\n".to_vec(), four),

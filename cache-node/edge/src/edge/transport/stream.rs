@@ -56,7 +56,8 @@ impl ParkedConnection {
         client: ConnectionSource,
         limit: Duration,
     ) -> io::Result<(Self, bool)> {
-        let (since, mut read) = (clock::monotonic(), BytesMut::new());
+        let since = clock::monotonic();
+        let mut read = BytesMut::new();
         let is_http2 = chose_http2(&socket)
             || tokio::time::timeout(limit, begins_http2(&mut socket, &mut read)).await??;
         Ok((Self { socket, client, since, read }, is_http2))
@@ -135,7 +136,7 @@ impl ClientStream {
         let parks = self.heads.is_between_requests(&self.connection.next_body);
         let limit = if parks { self.park_after } else { self.head_max };
         let timer = self.timer.get_or_insert_with(|| Box::pin(tokio::time::sleep(limit)));
-        let idle_since = self.connection.idle_since().filter(|_| !self.unflushed);
+        let idle_since = if self.unflushed { None } else { self.connection.idle_since() };
         let idle_since = idle_since.max(idle_since.and(self.busy_at));
         if let Some(since) = idle_since.filter(|since| timer.deadline().into_std() > *since + limit)
         {

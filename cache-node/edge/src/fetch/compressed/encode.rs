@@ -18,7 +18,8 @@ pub(super) fn compress_body(coding: Coding, mut body: &[u8]) -> io::Result<Vec<u
     let mut packed = Vec::new();
     match coding {
         Coding::Br => {
-            let (quality, size_hint) = (BROTLI_QUALITY, body.len());
+            let quality = BROTLI_QUALITY;
+            let size_hint = body.len();
             let parameters = BrotliEncoderParams { quality, size_hint, ..Default::default() };
             brotli::BrotliCompress(&mut body, &mut packed, &parameters)?;
         }

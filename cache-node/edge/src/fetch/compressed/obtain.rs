@@ -195,7 +195,8 @@ impl FlightJob {
         original: &StoredObject,
         coding: Coding,
     ) -> Result<CopyRound, String> {
-        let (directory, key) = (Arc::clone(&self.inner.directory), self.key());
+        let directory = Arc::clone(&self.inner.directory);
+        let key = self.key();
         let acquired = if directory.is_tierless().await {
             on_heap(|| self.acquire_at_home_nodes()).await
         } else {
@@ -255,7 +256,8 @@ impl FlightJob {
         let source = original.manifest().head();
         let (headers, freshness) =
             compression::describe_copy(source, original.object_id(), clock::unix_ms());
-        let (secret, site) = (&self.inner.secret, &source.site);
+        let secret = &self.inner.secret;
+        let site = &source.site;
         ObjectHead {
             key: self.key(),
             site: site.clone(),

@@ -72,7 +72,8 @@ impl Fetcher {
             let stored = found.wait_until_stored().await.ok()?;
             found = FoundObject::fetched_from(found.tier, stored, found.lookup);
         }
-        let (coding, original) = (choose(found.head())?, found.clone().into_stored()?);
+        let coding = choose(found.head())?;
+        let original = found.clone().into_stored()?;
         if self.inner.find_copy(&original, coding).await.is_none() {
             let id = original.object_id();
             self.inner.start_obtaining(original, coding, request);
@@ -140,7 +141,8 @@ struct ServedHead(RwLock<Option<(Weak<Manifest>, Hit)>>);
 impl ServedHead {
     /// The copy's body with its served head; `None` if it is the copy of another version.
     fn attach(&self, original: &Hit, coding: Coding, copy: &Hit) -> Option<Hit> {
-        let (source, stored) = (original.manifest(), copy.manifest());
+        let source = original.manifest();
+        let stored = copy.manifest();
         if let Some((composed_from, served)) = &*self.0.read()
             && composed_from.as_ptr() == Arc::as_ptr(source)
         {

@@ -12,7 +12,8 @@ impl FlightJob {
     /// Ends the flight after its last step.
     pub(crate) async fn finish(&mut self, last: FlightStep) {
         let mut end = if let FlightStep::End(end) = last { *end } else { FlightEnd::default() };
-        let (body_error, pass_ms) = (end.body_error.take(), end.pass_ms);
+        let body_error = end.body_error.take();
+        let pass_ms = end.pass_ms;
         self.land(end);
         if let Some(live) = &self.live {
             // Does nothing if the object is complete. Otherwise its readers would wait forever.
@@ -34,7 +35,9 @@ impl FlightJob {
         if let Some(response) = end.response {
             self.send_to_client(response);
         }
-        if let Some(outcome) = end.outcome.filter(|_| self.flight.is_pending()) {
+        if let Some(outcome) = end.outcome
+            && self.flight.is_pending()
+        {
             self.flight.set(outcome);
         }
         self.validation_lock = None;
@@ -42,7 +45,8 @@ impl FlightJob {
 
     /// Releases the lease, unless publishing an object has ended it.
     pub(crate) async fn release_lease(&mut self, pass_ms: u32) {
-        let (directory, key) = (&self.inner.directory, self.key());
+        let directory = &self.inner.directory;
+        let key = self.key();
         let lease = self.lease.take().filter(|lease| directory.holds_lease(key, *lease));
         directory.release(key, lease, pass_ms).await;
     }

@@ -25,7 +25,8 @@ impl ObjectHolders {
         let publisher = NodeId(head.publisher_node_id);
         nodes.sort_by_key(|node| node.id != publisher);
         let manifest = ManifestId::try_from(head.manifest_id.as_ref()).ok();
-        let (chunk_count, length) = (head.chunk_count, Some(head.length));
+        let chunk_count = head.chunk_count;
+        let length = Some(head.length);
         Some(Self { object, manifest, chunk_count, length, nodes })
     }
 

@@ -24,7 +24,8 @@ impl FlightJob {
         if !self.request.site.budget.is_cluster_wide() {
             return Cow::Borrowed(&self.request);
         }
-        let (waiter_count, has_starter) = (self.flight.waiter_count(), self.serves_client());
+        let waiter_count = self.flight.waiter_count();
+        let has_starter = self.serves_client();
         let own = self.request.priority.current();
         // Clients that left with a stale copy still need it to be refreshed.
         let refreshes = self.stale.is_some() && self.request.site.ttl.stale_after_ms.is_some();

@@ -288,7 +288,8 @@ impl NodeClient {
             && let Some(period_ms) = rights::public::outage_period_ms(&url.site)
             && let Some(record) =
                 self.fetcher.inner.find_public(&self.describe_named(url), period_ms).await
-            && let Some((_, body)) = record.document().filter(|_| !record.is_missing)
+            && let Some((_, body)) = record.document()
+            && !record.is_missing
         {
             return Some(body.as_bytes().to_vec());
         }

@@ -34,7 +34,8 @@ fn is_basic(value: &HeaderValue) -> bool {
 fn identify(request: &FetchRequest) -> Option<[u8; 32]> {
     let is_allowed =
         request.site.rights.unreachable == OutagePolicy::Allow && !request.is_from_node;
-    let claim = &request.authorization.as_ref().filter(|_| is_allowed)?.claim;
+    let authorization = if is_allowed { request.authorization.as_ref() } else { None };
+    let claim = &authorization?.claim;
     Some(claim.scope.as_ref().map_or(*request.key.as_bytes(), |scope| scope.readers[1]))
 }
 
@@ -63,7 +64,8 @@ impl Challenges {
 
     /// Whether the client has sent no password, and should be asked for one.
     pub(super) fn is_due(&self, request: &FetchRequest) -> bool {
-        let key = identify(request).filter(|_| !request.headers.contains_key(AUTHORIZATION));
+        let key =
+            if request.headers.contains_key(AUTHORIZATION) { None } else { identify(request) };
         let seen = key.and_then(|key| self.0.lock().get(&key).copied());
         seen.is_some_and(|at| clock::since(at) < Duration::from_secs(EARLIER_PERMISSION_S))
     }

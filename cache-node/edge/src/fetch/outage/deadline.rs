@@ -82,14 +82,16 @@ impl Fetcher {
         request: &FetchRequest,
         attempt: &mut BoxFuture<'static, Result<Fetched>>,
     ) -> Awaited {
-        let (slow, site) = (&self.inner.origin.slow, &request.site);
+        let slow = &self.inner.origin.slow;
+        let site = &request.site;
         let is_mirror = request.policy.client_has_fallback && !request.is_from_node;
         let mut has_failed = is_mirror && slow.has_failed_mirror(site, request.key);
         let mut limits = WaitLimits {
             fall_back: slow.wait_limit(site),
             give_up: is_mirror.then(|| limit_for_mirror(request, has_failed)),
         };
-        let (began, mut tried) = (clock::monotonic(), None);
+        let began = clock::monotonic();
+        let mut tried = None;
         let fetched = loop {
             let Some(next) = limits.next_try(tried) else { break attempt.await };
             let fallback = async {

@@ -111,8 +111,8 @@ impl Fetcher {
         for fallback in fallbacks {
             let read = on_heap(|| self.read_fallback(&request, lapse, *fallback)).await;
             if let Some(Fetched::Object(mut object)) = read.filter(is_usable) {
-                let (head, is_public) =
-                    (Arc::clone(&object.head), *fallback == Fallback::PublicRecord);
+                let head = Arc::clone(&object.head);
+                let is_public = *fallback == Fallback::PublicRecord;
                 let conflict = || self.inner.contradicts_pins(&request, &head, is_public);
                 if *fallback != Fallback::Pin && on_heap(conflict).await {
                     continue;
@@ -130,7 +130,8 @@ impl Fetcher {
         lapse: OriginLapse,
         fallback: Fallback,
     ) -> Option<Fetched> {
-        let (inner, site) = (&self.inner, &request.site);
+        let inner = &self.inner;
+        let site = &request.site;
         match fallback {
             Fallback::Pin if !inner.uses_pins(request) => None,
             Fallback::Pin => match inner.route_to_pin(request) {
@@ -206,7 +207,8 @@ impl Fetcher {
             let permission = self.inner.find_earlier_permission(request)?;
             self.read_by_permission(request, permission, clock::unix_ms()).await
         };
-        let (mut plain, mut candidates) = (request.clone(), vec![request.clone()]);
+        let mut plain = request.clone();
+        let mut candidates = vec![request.clone()];
         if plain.edit_base().headers.remove(ACCEPT_ENCODING).is_some() {
             candidates.push(plain);
         }

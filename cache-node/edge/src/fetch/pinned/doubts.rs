@@ -104,8 +104,11 @@ mod tests {
 
     #[test]
     fn a_doubt_ends_with_its_last_holder_its_period_or_a_refutation() {
-        let (doubts, key, now) = (Doubts::default(), ObjectKey::new([1; 32]), clock::monotonic());
-        let (held, later) = (doubts.raise(key, now), now + DOUBT_MAX);
+        let doubts = Doubts::default();
+        let key = ObjectKey::new([1; 32]);
+        let now = clock::monotonic();
+        let held = doubts.raise(key, now);
+        let later = now + DOUBT_MAX;
         drop(doubts.raise(key, now));
         assert!(doubts.is_open(key, now) && !doubts.is_open(key, later));
         drop(held);

@@ -34,7 +34,10 @@ impl FetcherState {
     pub(crate) fn repository_key(&self, request: &FetchRequest) -> Option<ObjectKey> {
         let BaseRequest { site, policy, client_authority, target, .. } = &*request.base;
         let key = &request.key;
-        let tags = responses::tags_target(policy, target).filter(|_| site.origin_authorizes())?;
+        let tags = responses::tags_target(policy, target)?;
+        if !site.origin_authorizes() {
+            return None;
+        }
         Some(responses::lookup_key(&self.secret, site, policy, key, client_authority, &tags))
     }
 

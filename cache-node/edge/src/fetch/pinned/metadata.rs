@@ -52,7 +52,8 @@ impl FetcherState {
         let found = self.find_pinned_object(&read, metadata.pinned.object).await?;
         let stored = found.with_body(self, read, false);
         let text = collect_body(&mut stored.body(None), METADATA_BYTES_MAX).await.ok()?;
-        let (site, target) = (Arc::clone(&request.site), request.target.clone());
+        let site = Arc::clone(&request.site);
+        let target = request.target.clone();
         let derived =
             tasks::blocking("pin-metadata", move || derive_response(&site, &target, &text));
         let DerivedResponse { status, headers, body } = derived.await.ok()??;

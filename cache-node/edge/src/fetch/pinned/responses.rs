@@ -104,9 +104,12 @@ impl FetcherState {
         if request.policy.scope.is_some() {
             return is_public && self.find_guest_access(request) == GuestAccess::Withdrawn;
         }
-        let Some(route) = self.route_to_pin(request).filter(|_| request.site.model_hub) else {
+        let Some(route) = self.route_to_pin(request) else {
             return false;
         };
+        if !request.site.model_hub {
+            return false;
+        }
         let Some(pinned) = self.resolve_branch(request, &route).await else { return false };
         let is_other_commit = matches!(&route, PinnedRoute::Branch(_, branch)
             if branch.for_commit_of(head).is_some_and(|target| target != pinned.target));
@@ -208,7 +211,7 @@ impl Fetcher {
     ) -> Option<FetchedObject> {
         let inner = &self.inner;
         // Without the tier, the holders of single chunks are unknown.
-        let range = request.range.clone().filter(|_| inner.directory.has_session_lease());
+        let range = if inner.directory.has_session_lease() { request.range.clone() } else { None };
         let mut read = FetchRequest { key: listed.pinned.key, range, ..request.clone() };
         let mut found = inner.find_pinned_object(&read, listed.pinned.object).await?;
         let (header, mut head) = PinHeader::split(found.head())?;

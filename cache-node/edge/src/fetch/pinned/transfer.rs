@@ -85,7 +85,8 @@ impl FlightJob {
 
     /// Prepares a flight that takes a copy of a pinned object. Other flights are not changed.
     pub(crate) async fn prepare_pinned_copy(&mut self) {
-        let (key, store) = (self.key(), &self.inner.store);
+        let key = self.key();
+        let store = &self.inner.store;
         let FlightPurpose::Copy(copy) = &self.purpose else { return };
         let Some(object) = copy.object.filter(|it| self.inner.directory.is_pinned(&key, *it))
         else {

@@ -62,7 +62,8 @@ impl Authorization {
         if request.is_from_node {
             claim = claim.for_node();
         }
-        let (period, arrived) = (Duration::from_secs(site.rights.remember_s), clock::monotonic());
+        let period = Duration::from_secs(site.rights.remember_s);
+        let arrived = clock::monotonic();
         let remembered = inner.permissions.find(&claim, policy, period, arrived);
         let this = Self {
             claim,
@@ -178,7 +179,8 @@ impl FetcherState {
     ) -> (ProbeOutcome, Option<OriginResponse>) {
         let stored = self.store.get(&request.key).await;
         let stored = stored.as_ref().map(|stored| stored.manifest().head());
-        let (mut refusal, mut is_challenge) = (None, false);
+        let mut refusal = None;
+        let mut is_challenge = false;
         for probe in AuthProbe::plan(
             &request.policy,
             &request.method,

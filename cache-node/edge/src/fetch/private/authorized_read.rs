@@ -118,7 +118,8 @@ impl Fetcher {
     ) -> Result<Option<Fetched>> {
         // A prefetch must leave a record for outages, which only a current permission gives.
         let needs_record = request.is_from_node && outage_period_ms(&request.site).is_some();
-        let (mut needs_probe, mut avoid) = (needs_record || authorization.grant().is_none(), None);
+        let mut needs_probe = needs_record || authorization.grant().is_none();
+        let mut avoid = None;
         for _ in 0..READS_MAX {
             if std::mem::take(&mut needs_probe)
                 && let Some(response) =

@@ -35,7 +35,10 @@ impl FetcherState {
         request: &FetchRequest,
         permission: &Permission,
     ) -> Option<FetchRequest> {
-        let digest = permission.digest().filter(|_| permission.proves_scope())?;
+        let digest = permission.digest()?;
+        if !permission.proves_scope() {
+            return None;
+        }
         let target = upstream::target_by_digest(&request.policy, &request.target, &digest)?;
         Some(self.retarget(request, target))
     }
@@ -64,7 +67,8 @@ impl Fetcher {
         permission: Arc<Permission>,
         at_ms: u64,
     ) -> Option<Fetched> {
-        let length = permission.described_length().filter(|_| request.method == Method::HEAD);
+        let length =
+            if request.method == Method::HEAD { permission.described_length() } else { None };
         if let Some(length) = length {
             let head =
                 permission.head(&request.policy, &bare_head(request, length, at_ms), Vec::new());
@@ -119,7 +123,9 @@ fn bare_head(request: &FetchRequest, length: u64, at_ms: u64) -> ObjectHead {
 }
 
 fn with_body(head: ObjectHead, body: Bytes) -> Fetched {
-    let (tier, lookup, body) = (ResponseSource::Memory, Lookup::Hit, BodySource::Whole(body));
+    let tier = ResponseSource::Memory;
+    let lookup = Lookup::Hit;
+    let body = BodySource::Whole(body);
     Fetched::Object(FetchedObject {
         head: head.into(),
         tier,

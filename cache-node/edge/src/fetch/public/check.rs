@@ -143,7 +143,8 @@ impl PublicCheck {
         let keys = RecordKeys::new(&fetcher.inner, request);
         let request =
             FetchRequest { authorization: None, range: None, miss_gate: None, ..request.clone() };
-        let (fetcher, began) = (fetcher.clone(), clock::monotonic());
+        let fetcher = fetcher.clone();
+        let began = clock::monotonic();
         Self {
             fetcher,
             request: request.without_client(),
@@ -319,8 +320,10 @@ impl PublicCheck {
 
     /// Raises a doubt if a guest did not get known content, and the confirmation will be slow too.
     fn doubt_slow_refusal(&self, result: &GuestResult, known: &KnownRecords, took: Duration) {
-        let (inner, request) = (&self.fetcher.inner, &self.request);
-        let limit_ms = request.site.ttl.stale_after_ms.filter(|_| request.site.origin_authorizes());
+        let inner = &self.fetcher.inner;
+        let request = &self.request;
+        let limit_ms =
+            if request.site.origin_authorizes() { request.site.ttl.stale_after_ms } else { None };
         if limit_ms.is_some_and(|it| took > Duration::from_millis(it))
             && let GuestResult::Refused(status) | GuestResult::Missing(status) = result
             && (!known.list_revoked(*status).is_empty() || inner.find_pinned(request).is_some())
@@ -351,7 +354,8 @@ impl PublicCheck {
 
     /// Applies the result of a probe to records and pins.
     async fn apply(&self, result: GuestResult, known: &KnownRecords) -> GuestVerdict {
-        let (inner, request) = (&self.fetcher.inner, &self.request);
+        let inner = &self.fetcher.inner;
+        let request = &self.request;
         let lookups = inner.list_lookup_keys(request);
         let age = clock::since(self.began);
         let (status, is_for_scope) = match result {
@@ -399,12 +403,15 @@ impl PublicCheck {
 
     /// Revokes the anonymous permissions and the records after the origin has refused a guest.
     async fn end_records(&self, status: StatusCode, is_for_scope: bool, known: &KnownRecords) {
-        let (inner, request) = (&self.fetcher.inner, &self.request);
+        let inner = &self.fetcher.inner;
+        let request = &self.request;
         let revoking = if is_for_scope { StatusCode::FORBIDDEN } else { StatusCode::NOT_FOUND };
         for request in inner.list_equivalents(request).iter().chain([request]) {
             let claim = inner.claim_for_guest(request, &request.method);
             inner.permissions.revoke(&claim, revoking);
-            if let Some(scope) = claim.scope.filter(|_| is_for_scope) {
+            if let Some(scope) = claim.scope
+                && is_for_scope
+            {
                 inner.checks.private_scopes.lock().insert(scope.readers[1], clock::monotonic());
             }
         }
@@ -414,7 +421,8 @@ impl PublicCheck {
     }
 
     async fn find_known(&self) -> KnownRecords {
-        let (inner, mut known) = (&self.fetcher.inner, KnownRecords::default());
+        let inner = &self.fetcher.inner;
+        let mut known = KnownRecords::default();
         let Some(own) = self.keys else { return known };
         let others = inner.list_equivalents(&self.request);
         let others = others.iter().filter_map(|other| RecordKeys::new(inner, other));
@@ -427,7 +435,7 @@ impl PublicCheck {
         let all: Vec<_> = std::iter::once(own).chain(others).map(&find_both).collect();
         for (keys, url, scope) in join_all(all).await {
             known.all_urls.extend(url.clone().map(|record| (keys.url, record)));
-            known.all_scopes.extend(keys.scope.filter(|_| scope.is_some()));
+            known.all_scopes.extend(if scope.is_some() { keys.scope } else { None });
             if keys.url == own.url {
                 (known.url, known.scope) = (url, scope);
             }

@@ -52,7 +52,7 @@ impl Fetcher {
         }
         let (route, check_reason) = self.find_route_to_check(request, &fetched, lapse).unzip();
         let pinned = self.follow_any_route(request, route).await;
-        let mut check_reason = check_reason.filter(|_| pinned.is_some());
+        let mut check_reason = if pinned.is_some() { check_reason } else { None };
         let challenge = find_challenge(request, &fetched);
         let is_challenge =
             pinned.as_ref().unwrap_or(request).policy.scope.is_some() && challenge.is_some();
@@ -65,16 +65,19 @@ impl Fetcher {
         let other = pinned.as_ref().filter(|pinned| pinned.target != request.target);
         let check = |it: &FetchRequest| PublicCheck::new(self, it, arrival).with_doubt(request);
         let of_other = other.and_then(|it| check(it).spawn(None, check_reason));
-        let check_reason = check_reason.filter(|_| other.is_none());
+        let check_reason = if other.is_none() { check_reason } else { None };
         let of_own = (finding.is_some() || check_reason.is_some())
             .then(|| check(request).spawn(finding, check_reason));
         let mut verdict = None;
-        for checked in [of_own.flatten(), of_other].into_iter().flatten().filter(|_| is_urgent) {
-            verdict = match tokio::time::timeout(self.limit_check(request, lapse), checked).await {
-                Ok(checked) => checked.ok().flatten(),
-                Err(_) if self.inner.is_in_doubt(request, OriginLapse::Slow) => None,
-                Err(_) => Some(GuestVerdict::Unavailable),
-            };
+        if is_urgent {
+            for checked in [of_own.flatten(), of_other].into_iter().flatten() {
+                verdict =
+                    match tokio::time::timeout(self.limit_check(request, lapse), checked).await {
+                        Ok(checked) => checked.ok().flatten(),
+                        Err(_) if self.inner.is_in_doubt(request, OriginLapse::Slow) => None,
+                        Err(_) => Some(GuestVerdict::Unavailable),
+                    };
+            }
         }
         let is_known = is_challenge && verdict == Some(GuestVerdict::Decided);
         let lacks_token = on_heap(|| self.lacks_token(request, challenge, is_known)).await;
@@ -229,8 +232,9 @@ impl Fetcher {
             return Fetched::Pass(response);
         }
         let has_body = request.method == Method::GET && response.length != Some(0);
-        let (check, status, answer) =
-            (PublicCheck::new(self, request, arrival), response.status, response.headers.clone());
+        let check = PublicCheck::new(self, request, arrival);
+        let status = response.status;
+        let answer = response.headers.clone();
         let record = move |body: Vec<u8>| {
             let record = PublicRecord::with_document(status, &answer, body);
             match (own, record) {

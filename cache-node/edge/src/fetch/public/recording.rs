@@ -52,7 +52,7 @@ impl PublicCheck {
         if !permission.covers_any(&self.request.policy) && record.document().is_none() {
             return;
         }
-        let opened = keys.scope.filter(|_| permission.proves_scope());
+        let opened = if permission.proves_scope() { keys.scope } else { None };
         let record = record.dated(self.arrival.at_ms, opened.is_some() || known.scope.is_some());
         if let Some(key) = opened {
             let open = PublicRecord::default().dated(self.arrival.at_ms, false);
@@ -69,10 +69,14 @@ impl PublicCheck {
     /// Records a public manifest that was read by its tag under its digest too, by which other
     /// clients request it. That record contains the manifest, because the tag may move.
     pub(super) async fn record_by_digest(&self) -> Option<()> {
-        let (inner, request, site) = (&self.fetcher.inner, &self.request, &self.request.site);
+        let inner = &self.fetcher.inner;
+        let request = &self.request;
+        let site = &self.request.site;
         let is_tag = request.policy.scope.is_some() && request.policy.digest.is_none();
-        let period_ms =
-            outage_period_ms(site).filter(|_| is_tag && request.method == Method::GET)?;
+        let period_ms = outage_period_ms(site)?;
+        if !is_tag || request.method != Method::GET {
+            return None;
+        }
         let of_tag = inner.find_public(request, period_ms).await?;
         let by_digest = inner.retarget_to_digest(request, &of_tag.permission())?;
         let key = RecordKeys::new(inner, &by_digest)?.url;

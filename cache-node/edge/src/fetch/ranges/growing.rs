@@ -29,7 +29,10 @@ const OPEN_END_WAIT: Duration = Duration::from_millis(500);
 impl FetchRequest {
     /// Whether the client can read its range of a growing object now or soon.
     pub(crate) async fn is_within_reach(&self, live: Option<&Arc<Live>>) -> bool {
-        let Some(live) = live.filter(|_| self.method == Method::GET) else { return true };
+        let Some(live) = live else { return true };
+        if self.method != Method::GET {
+            return true;
+        }
         let Some(length) = live.head().length else {
             let Some(range) = self.find_growing_range(live) else { return true };
             return self.wait_for_growth(live, range).await;

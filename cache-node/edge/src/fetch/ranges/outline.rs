@@ -103,16 +103,19 @@ impl OriginFill<'_> {
         reads: Option<&ReadProgress>,
     ) -> (Range<u64>, Vec<OwnedMutexGuard<()>>) {
         let Some(reads) = reads else { return (part.range(), Vec::new()) };
-        let (inner, mut locks) = (&self.job.inner, Vec::new());
+        let inner = &self.job.inner;
+        let mut locks = Vec::new();
         let is_held = |number: &u32| {
             let part = ObjectPart { number: *number, ..part.clone() };
             let key = part.key(&inner.secret, &reads.whole);
             // A part passes from its lock to a flight, and then to the store. Checks in this order miss none.
             let claimed = inner.requested_parts.claim_unused(key);
-            let Some(lock) = claimed.filter(|_| !inner.flights.has(&key) && !inner.has_part(&key))
-            else {
+            let Some(lock) = claimed else {
                 return true;
             };
+            if inner.flights.has(&key) || inner.has_part(&key) {
+                return true;
+            }
             if locks.len() + 1 < RESERVED_PARTS {
                 locks.push(lock);
             }
@@ -232,7 +235,8 @@ impl OriginFill<'_> {
 
     /// Keeps a response with another version than that of `part`, if the client wants all parts.
     async fn replace_outline(&self, classified: ClassifiedResponse, part: &ObjectPart) {
-        let (inner, request) = (&self.job.inner, &self.job.request);
+        let inner = &self.job.inner;
+        let request = &self.job.request;
         let Extent::Part { reads: Some(reads), .. } = &request.extent else { return };
         let Some(outline) = inner.store.get(&reads.whole).await else { return };
         if (part.number..reads.end) == parts::covering(&(0..part.total))
@@ -466,7 +470,8 @@ pub(crate) async fn store_parts(
     classified: ClassifiedResponse,
 ) -> OriginResponse {
     let (status, headers, length) = classified.response.head();
-    let (headers, trailers) = (headers.clone(), classified.response.trailers.clone());
+    let headers = headers.clone();
+    let trailers = classified.response.trailers.clone();
     let source = classified.response.source;
     let has_parts = !parts::within(&rest.range, rest.whole.length.unwrap_or(0)).is_empty();
     let cuts = rest.request.signed_range.is_some().then(|| PartSource::new(&classified));

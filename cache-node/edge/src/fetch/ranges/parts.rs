@@ -205,7 +205,8 @@ impl Assembly {
         let other = || FetchError::OtherVersion { origin: self.request.site.origin() };
         let part = ObjectPart::from_head(&self.head, number).ok_or_else(other)?;
         if self.request.signed_range.is_some()
-            && let Some(cut) = part.cut_to(wanted).filter(|_| !self.is_stored(&part))
+            && let Some(cut) = part.cut_to(wanted)
+            && !self.is_stored(&part)
             && let Ok(found) = self.find_exactly(cut, None).await
         {
             return Ok(found);
@@ -240,7 +241,8 @@ impl Assembly {
     /// from the origin directly.
     pub(crate) fn stream(self, range: Range<u64>) -> BodyStream {
         let numbers = parts::covering(&range);
-        let (inner, whole) = (self.fetcher.inner.clone(), ObjectHead::clone(&self.head));
+        let inner = self.fetcher.inner.clone();
+        let whole = ObjectHead::clone(&self.head);
         let rest = RemainingRange::new(&inner, &self.request, whole, range.clone());
         // Dropped with the stream, which tells the read-ahead task that the reader has left.
         let read = Arc::new(());
@@ -253,7 +255,9 @@ impl Assembly {
         let body_of = move |number| {
             let _read = &read;
             self.current_part.send_replace(number);
-            let (whole, reads, range) = (self.clone(), reads.clone(), range.clone());
+            let whole = self.clone();
+            let reads = reads.clone();
+            let range = range.clone();
             async move { whole.part_body(number, reads, range).await }
         };
         let bodies: BoxStream<'static, _> = if together {
@@ -290,7 +294,8 @@ impl Assembly {
         let FetchParts { directory, secret, .. } = &self.fetcher.inner.parts;
         let me = directory.node_id();
         let nodes: Vec<_> = directory.view().nodes_up().map(|member| member.id).collect();
-        let (secret, whole) = (*secret, self.clone());
+        let secret = *secret;
+        let whole = self.clone();
         // Ranked lazily as the download proceeds, since each part has to rank all nodes of a
         // possibly large cluster.
         let own = numbers.filter(move |number| {
@@ -300,7 +305,8 @@ impl Assembly {
             })
         });
         let fetched = stream::iter(own).map(move |number| {
-            let (whole, read) = (self.clone(), read.clone());
+            let whole = self.clone();
+            let read = read.clone();
             async move {
                 if read.strong_count() > 0 {
                     let (_, found) = whole.find_part(number, &(0..u64::MAX), None).await?;

@@ -70,7 +70,8 @@ impl PartSource {
         part: ObjectPart,
         body: BodyStream,
     ) -> Option<watch::Receiver<FlightOutcome>> {
-        let (range, total) = (part.range(), part.total);
+        let range = part.range();
+        let total = part.total;
         rest.inner.start_part(rest.request.for_part(&rest.inner, part, None), || {
             let response = OriginResponse {
                 status: StatusCode::PARTIAL_CONTENT,
@@ -81,7 +82,9 @@ impl PartSource {
                 source: Default::default(),
             };
             // The whole response has already been classified.
-            let (times, position, storable) = (self.times, self.position, Err(NotStorable::Status));
+            let times = self.times;
+            let position = self.position;
+            let storable = Err(NotStorable::Status);
             ClassifiedResponse { response, times, position, storable, sharing: None }
         })
     }
@@ -194,7 +197,7 @@ impl RangeFill {
             if !self.forward_until(end, &mut feed).await {
                 return;
             }
-            self.unwritten.extend(feed.filter(|_| written));
+            self.unwritten.extend(if written { feed } else { None });
         }
     }
 

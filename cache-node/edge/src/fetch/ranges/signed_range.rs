@@ -194,9 +194,12 @@ impl Fetcher {
     /// Whether this node or others have the chunks of these ranges.
     async fn has_chunks(&self, known: &FoundObject, wanted: &[Range<u64>]) -> bool {
         let missing = known.missing_chunks(wanted);
-        let Some(stored) = known.clone().into_stored().filter(|_| !missing.is_empty()) else {
+        let Some(stored) = known.clone().into_stored() else {
             return true;
         };
+        if missing.is_empty() {
+            return true;
+        }
         let holders =
             self.inner.directory.find_chunk_holders(&known.head().key, &stored.object_id()).await;
         missing.iter().all(|chunk| holders.iter().any(|holder| holder.has(*chunk)))
@@ -206,7 +209,9 @@ impl Fetcher {
     /// origin.
     fn send_whole(&self, found: FoundObject, request: &FetchRequest) -> Fetched {
         let object = found.with_body(&self.inner, request.clone(), false);
-        let (head, tier, lookup) = (Arc::clone(&object.head), object.tier, object.lookup);
+        let head = Arc::clone(&object.head);
+        let tier = object.tier;
+        let lookup = object.lookup;
         let all = RemainingRange::new(&self.inner, request, ObjectHead::clone(&head), 0..u64::MAX);
         Fetched::Object(FetchedObject::new(head, tier, lookup, move |range| {
             let rest =
@@ -290,7 +295,7 @@ fn storable_range(
     let has_parts = request.site.parts != InParts::Off
         && parts::has_strong_tag(headers)
         && !request.has_digest(headers);
-    received_range(request, classified).filter(|_| has_parts)
+    if has_parts { received_range(request, classified) } else { None }
 }
 
 /// Whether a response contains a whole object that may be stored.

@@ -172,7 +172,8 @@ impl ChunkReader {
         if is_removed || self.inner.has_newer_on_peers(object).await {
             return Err(FetchError::OtherVersion { origin });
         }
-        let (position, request_ms) = (self.inner.directory.fence_position(), clock::unix_ms());
+        let position = self.inner.directory.fence_position();
+        let request_ms = clock::unix_ms();
         let (continues, response) = rest.request().await?;
         let times = ExchangeTimes { request_ms, response_ms: clock::unix_ms() };
         if continues != Continuation::Mismatch {
@@ -347,7 +348,8 @@ impl FetcherState {
 
     /// Fetches the chunks that holders have. Returns the holders that were abandoned as too slow.
     async fn fetch_from_holders(&self, batch: &mut ChunkBatch<'_>) -> Vec<ChunkHolder> {
-        let (key, object) = (batch.object.manifest().head().key, batch.object.object_id());
+        let key = batch.object.manifest().head().key;
+        let object = batch.object.object_id();
         let mut holders = self.directory.find_chunk_holders(&key, &object).await;
         let zone = self.gatherer.zone();
         // The first holder differs by node and chunk, which spreads the load.
@@ -395,9 +397,11 @@ impl FetcherState {
         if wanted.is_empty() {
             return Ok(());
         }
-        let (key, object) = (batch.object.manifest().head().key, Some(batch.object.object_id()));
+        let key = batch.object.manifest().head().key;
+        let object = Some(batch.object.object_id());
         let object_ref = ChunkTarget { key, object, growth: 0 };
-        let (peers, peer) = (&self.peers, &holder.member);
+        let peers = &self.peers;
+        let peer = &holder.member;
         let mut pieces = std::pin::pin!(peers.chunks(peer, object_ref, &wanted).await?);
         while let Some(piece) = pieces.next().await {
             let (index, data) = piece?;

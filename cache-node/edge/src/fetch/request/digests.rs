@@ -18,7 +18,7 @@ pub(crate) fn expected_digests(
     if status != 200 || !policy.verifies_headers {
         return Vec::new();
     }
-    let named = policy.digest.filter(|_| !digest::is_encoded(head));
+    let named = if digest::is_encoded(head) { None } else { policy.digest };
     named.into_iter().chain(digest::stated(head)).collect()
 }
 
@@ -32,7 +32,8 @@ pub(crate) fn check_digests(
     let Some(expected) = digests.iter().find(|digest| found.as_ref() != *digest) else {
         return Ok(());
     };
-    let (expected, found) = (HEXLOWER.encode(expected), HEXLOWER.encode(found.as_ref()));
+    let expected = HEXLOWER.encode(expected);
+    let found = HEXLOWER.encode(found.as_ref());
     tracing::warn!(
         site,
         expected,

@@ -80,7 +80,10 @@ impl FetchRequest {
 
     /// Takes the probe's response, if it has the body that the client wants.
     pub(crate) fn take_probe_response(&self) -> Option<ClassifiedResponse> {
-        let authorization = self.authorization.as_ref().filter(|_| self.part().is_none())?;
+        let authorization = self.authorization.as_ref()?;
+        if self.part().is_some() {
+            return None;
+        }
         let ClassifiedResponse { response, times, position, .. } =
             authorization.probe_response.lock().take()?;
         Some(self.classify(response, times, position))

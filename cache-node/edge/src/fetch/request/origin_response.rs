@@ -140,7 +140,8 @@ impl FetchRequest {
             }
             // The whole object would have the same headers, except for its length.
             StatusCode::PARTIAL_CONTENT | StatusCode::NOT_MODIFIED => {
-                let (status, headers) = (StatusCode::OK, &parts::whole_headers(headers));
+                let status = StatusCode::OK;
+                let headers = &parts::whole_headers(headers);
                 self.may_store(ResponseFacts { status, headers, length: None, times })
             }
             _ => storable,
@@ -241,7 +242,8 @@ impl FetcherState {
         let other_version = || FetchError::OtherVersion { origin: site.origin() };
         let permission =
             request.grant().map(|grant| grant.permission).filter(|shown| shown.covers_any(policy));
-        let response = match permission.filter(|_| request.fills_as_site()) {
+        let of_site = if request.fills_as_site() { permission } else { None };
+        let response = match of_site {
             Some(shown) => {
                 shown.restrict(policy, &mut extra);
                 let mut response = self.send(Method::GET, true, request, extra.clone()).await?;
@@ -324,7 +326,10 @@ impl FetcherState {
         status: StatusCode,
         sharing: Option<Sharing>,
     ) {
-        let Some(sharing) = sharing.filter(|_| request.part().is_none()) else { return };
+        let Some(sharing) = sharing else { return };
+        if request.part().is_some() {
+            return;
+        }
         let for_one = matches!(status, StatusCode::PARTIAL_CONTENT | StatusCode::NOT_MODIFIED);
         match sharing {
             Sharing::GuestsOnly => {}

@@ -55,7 +55,13 @@ impl Permissions {
         let scope = claim.scope.as_ref()?;
         let is_reader = scope.readers.iter().any(|right| valid(right).is_some());
         let other = match &scope.presence {
-            Some(presence) => valid(presence).filter(|_| is_reader),
+            Some(presence) => {
+                if is_reader {
+                    valid(presence)
+                } else {
+                    None
+                }
+            }
             None => valid(&scope.anonymous),
         };
         other?.for_readers(policy).map(Arc::new)
@@ -107,13 +113,14 @@ impl Permissions {
             return granted.remove(&claim.own);
         }
         let scope = claim.scope.as_ref();
-        let reader = scope.map(|scope| scope.readers[0]).filter(|_| permission.proves_scope());
+        let reader =
+            if permission.proves_scope() { scope.map(|scope| scope.readers[0]) } else { None };
         // A successful response to an unknown client may be a login page, so only a known reader
         // proves that the URL is in the scope.
         let known = scope.and_then(|scope| granted.get(&scope.readers[0]));
         let is_reader = reader.is_some()
             || known.is_some_and(|(at, ..)| sent.saturating_duration_since(*at) < period);
-        let presence = scope.and_then(|scope| scope.presence).filter(|_| is_reader);
+        let presence = if is_reader { scope.and_then(|scope| scope.presence) } else { None };
         granted.sweep(|(at, _, period)| sent.saturating_duration_since(*at) < *period);
         for key in [Some(claim.own), reader, presence].into_iter().flatten() {
             granted.insert(key, (sent, Arc::clone(permission), kept));
@@ -185,7 +192,8 @@ mod tests {
 
     #[test]
     fn permissions_expire_and_are_revoked_by_a_refusal() {
-        let (permissions, start) = (Permissions::default(), clock::monotonic());
+        let permissions = Permissions::default();
+        let start = clock::monotonic();
         let tagged = permission("etag", "\"1\"");
         permissions.grant(&claim(1, 1), &tagged, start, MINUTE, MINUTE);
         assert!(has(&permissions, &claim(1, 1), start + MINUTE / 2));
@@ -215,8 +223,9 @@ mod tests {
 
     #[test]
     fn kept_permissions_outlast_their_period_only_for_their_own_client() {
-        let (permissions, start, day) =
-            (Permissions::default(), clock::monotonic(), MINUTE * 1_440);
+        let permissions = Permissions::default();
+        let start = clock::monotonic();
+        let day = MINUTE * 1_440;
         let digest = permission("docker-content-digest", &format!("sha256:{}", "ab".repeat(32)));
         for (client, url) in [(1, 1), (0, 1), (0, 5)] {
             permissions.grant(&claim(client, url), &digest, start, MINUTE, day);
@@ -240,8 +249,10 @@ mod tests {
 
     #[test]
     fn expired_permissions_are_freed() {
-        let (permissions, start) = (Permissions::default(), clock::monotonic());
-        let (old, new) = (permission("etag", "\"1\""), permission("etag", "\"2\""));
+        let permissions = Permissions::default();
+        let start = clock::monotonic();
+        let old = permission("etag", "\"1\"");
+        let new = permission("etag", "\"2\"");
         permissions.grant(&claim(1, 1), &old, start, MINUTE, MINUTE);
         for _ in 0..300 {
             permissions.grant(&claim(2, 1), &new, start + MINUTE, MINUTE, MINUTE);
@@ -251,7 +262,8 @@ mod tests {
 
     #[test]
     fn readers_of_a_scope_get_only_what_is_known_to_be_in_it() {
-        let (permissions, now) = (Permissions::default(), clock::monotonic());
+        let permissions = Permissions::default();
+        let now = clock::monotonic();
         let digest = permission("docker-content-digest", &format!("sha256:{}", "ab".repeat(32)));
         permissions.grant(&claim(1, 1), &digest, now, MINUTE, MINUTE);
         assert!(!has(&permissions, &claim(1, 5), now), "not known to be there");

@@ -71,7 +71,8 @@ impl RemainingRange {
         }
         self.range.end = self.range.end.min(length);
         self.request.interims = None;
-        let (attempts, live) = (ResumeAttempts::default(), live.map(Arc::downgrade));
+        let attempts = ResumeAttempts::default();
+        let live = live.map(Arc::downgrade);
         let continued = ResumableBody { rest: self, body, attempts, progressed: true, live };
         Box::pin(stream::try_unfold(continued, |mut continued| async move {
             Ok(continued.next().await?.map(|piece| (piece, continued)))

@@ -230,7 +230,7 @@ impl FetchRequest {
 
     /// [`FetchRequest::fallback`], which does not apply to the parts of the object that it finds.
     pub(crate) fn fallback_reason(&self) -> Option<StaleReason> {
-        self.fallback.filter(|_| self.part().is_none())
+        if self.part().is_none() { self.fallback } else { None }
     }
 
     /// Whether a stored manifest without any chunk is of no use, because the request wants the whole body

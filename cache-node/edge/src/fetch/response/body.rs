@@ -17,8 +17,11 @@ pub(crate) fn stream_growing(live: Arc<Live>, range: Option<Range<u64>>) -> Body
     let range = range.unwrap_or(0..u64::MAX);
     let first = range.start / u64::from(live.head().chunk_size);
     let position = live.begin_reading(u32::try_from(first).unwrap_or(u32::MAX));
-    let (watched, slices, reading) = (live.watch(), Slices::default(), live.read());
-    let (offset, end) = (range.start, range.end);
+    let watched = live.watch();
+    let slices = Slices::default();
+    let reading = live.read();
+    let offset = range.start;
+    let end = range.end;
     let reader = GrowingReader { watched, offset, end, position, slices, live, _reading: reading };
     Box::pin(stream::try_unfold(reader, |mut reader| async move {
         Ok(reader.next().await?.map(|bytes| (bytes, reader)))

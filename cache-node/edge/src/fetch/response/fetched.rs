@@ -116,7 +116,8 @@ pub(crate) fn continue_after_error(
     Box::pin(stream::unfold((first, range, Some(rest)), |(mut body, mut range, mut rest)| async {
         let mut piece = body.next().await?;
         if let Err(error) = &piece
-            && let Some(rest) = rest.take().filter(|_| !range.is_empty())
+            && let Some(rest) = rest.take()
+            && !range.is_empty()
         {
             body = rest(range.clone(), error.clone());
             piece = body.next().await?;

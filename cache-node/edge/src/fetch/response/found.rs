@@ -149,7 +149,8 @@ impl FoundObject {
     /// that range. `None` also if no other response could replace this one.
     pub(crate) fn find_gap(&self, request: &FetchRequest) -> Option<Range<u32>> {
         let ObjectState::Stored(object) = &self.object else { return None };
-        let (head, length) = (self.head(), object.manifest().length());
+        let head = self.head();
+        let length = object.manifest().length();
         if object.is_whole()
             || request.method != Method::GET
             || request.client.only_if_cached
@@ -163,7 +164,8 @@ impl FoundObject {
         let ranges = if is_ranged { request.ranges(length) } else { vec![0..length; 1] };
         let size = u64::from(head.chunk_size);
         ranges.into_iter().find_map(|range| {
-            let (start, end) = ((range.start / size) as u32, range.end.div_ceil(size) as u32);
+            let start = (range.start / size) as u32;
+            let end = range.end.div_ceil(size) as u32;
             (start..end).find(|chunk| !object.has_chunk(*chunk)).map(|first| first..end)
         })
     }

@@ -143,7 +143,8 @@ impl FlightJob {
         // The wire format cannot describe a cut part, so the other node must not request it from
         // the origin.
         let is_cut = self.request.part().is_some_and(|part| part.cut.is_some());
-        let part = self.request.part().filter(|_| !is_cut).map(|part| SourcePart {
+        let part = if is_cut { None } else { self.request.part() };
+        let part = part.map(|part| SourcePart {
             number: part.number,
             total: part.total,
             tag: part.tag.clone(),
@@ -160,7 +161,8 @@ impl FlightJob {
             // Only needed to derive a key, and the request already carries the key.
             secure: false,
         };
-        let lease = self.lease.filter(|_| object.is_none()).map(|lease| lease.id);
+        let lease = if object.is_none() { self.lease } else { None };
+        let lease = lease.map(|lease| lease.id);
         let holder = self.inner.directory.node_id();
         CopyRequest {
             key: self.key(),

@@ -83,7 +83,8 @@ impl<'a> FillFollower<'a> {
         filler: &RemoteFill,
     ) -> Result<Option<FlightStep>, GatherError> {
         let is_copy = !self.job.serves_client() && !self.job.gained_reader;
-        let (inner, key) = (&self.job.inner, self.job.key());
+        let inner = &self.job.inner;
+        let key = self.job.key();
         let follower = inner.gatherer.follower();
         let user = self.job.announce_user();
         let events =

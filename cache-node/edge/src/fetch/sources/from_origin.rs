@@ -118,15 +118,15 @@ impl OriginFill<'_> {
             return on_heap(|| self.fill_part(classified, &part)).await;
         }
         let grantor = self.job.lease.map(|lease| lease.grantor);
-        let (is_storable, requested_ms) =
-            (classified.storable.is_ok(), classified.times.request_ms);
+        let is_storable = classified.storable.is_ok();
+        let requested_ms = classified.times.request_ms;
         self.job
             .inner
             .report_fill(&self.job.request, grantor, status, is_storable, requested_ms)
             .await;
         let range_statuses = [StatusCode::PARTIAL_CONTENT, StatusCode::RANGE_NOT_SATISFIABLE];
-        if let Some(requested) =
-            self.chosen_range.take().filter(|_| range_statuses.contains(&status))
+        if let Some(requested) = self.chosen_range.take()
+            && range_statuses.contains(&status)
         {
             return on_heap(|| self.fill_first(classified, requested)).await;
         }
@@ -198,7 +198,8 @@ impl OriginFill<'_> {
 
     /// Creates the growing object for a fill.
     async fn begin_fill(&self, head: ObjectHead) -> Result<Arc<PartialObject>, StoreError> {
-        let (inner, length) = (&self.job.inner, head.length.unwrap_or(0));
+        let inner = &self.job.inner;
+        let length = head.length.unwrap_or(0);
         if !inner.store.has_spare_room(length)
             && self.job.lease.is_some()
             && self.job.should_borrow(&head)

@@ -88,7 +88,8 @@ impl FetcherState {
         }
         let lock = self.relay_locks.lock_for(key);
         let _turn = lock.lock().await;
-        let (own, view) = (self.store.get(&key).await, self.directory.view());
+        let own = self.store.get(&key).await;
+        let view = self.directory.view();
         let owner = find_owner(&view, &key).filter(|owner| owner.id != self.directory.node_id());
         let Some(owner) = owner else { return own };
         if own.as_ref().is_some_and(|it| self.is_current(it.manifest().head())) {
@@ -148,7 +149,8 @@ impl FlightJob {
 
     /// Borrows or stores another node's object, unless it is outdated or purged.
     async fn keep_small(&self, object: &SmallObject) -> Option<Arc<StoredObject>> {
-        let (inner, head) = (&self.inner, object.manifest.head());
+        let inner = &self.inner;
+        let head = object.manifest.head();
         if self.is_outdated(head) || inner.has_successor(&object.manifest).await {
             return None;
         }

@@ -235,12 +235,13 @@ impl<'a> PeerPull<'a> {
     /// Marks a pulled copy before the next search for duplicates: the client's next download needs room
     /// at once, and would evict last copies.
     pub(super) fn mark_if_duplicate(&self, holders: &ObjectHolders) {
-        let (store, key) = (&self.job.inner.store, self.job.key());
-        let owner = self
-            .job
-            .inner
-            .find_other_owner(&key)
-            .filter(|_| !store.has_spare_room(store.usage().budget_bytes / 2));
+        let store = &self.job.inner.store;
+        let key = self.job.key();
+        let owner = if store.has_spare_room(store.usage().budget_bytes / 2) {
+            None
+        } else {
+            self.job.inner.find_other_owner(&key)
+        };
         if owner.is_some_and(|owner| holders.nodes.iter().any(|node| node.id == owner.id)) {
             store.add_duplicate(key, holders.object);
         }

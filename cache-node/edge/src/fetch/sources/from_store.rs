@@ -211,7 +211,8 @@ impl FetcherState {
 
     /// The labels by which purges match the response to `request`.
     pub(crate) fn build_labels(&self, request: &FetchRequest, headers: &HeaderMap) -> Labels {
-        let (secret, site) = (&self.secret, &request.site);
+        let secret = &self.secret;
+        let site = &request.site;
         let target = &request.target;
         let labels = label::labels(secret, site.name(), target, (headers, &site.rules.tags));
         let mut urls = keys_of_all_versions(secret, site, &request.client_authority, target);

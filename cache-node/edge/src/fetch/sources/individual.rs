@@ -147,7 +147,8 @@ impl Fetcher {
         if let Some(own) = request.usable_own_url() {
             return on_heap(|| self.pass_own_url(request, own)).await;
         }
-        let (method, conditions) = (request.method.clone(), request.conditions.clone());
+        let method = request.method.clone();
+        let conditions = request.conditions.clone();
         let response = self.inner.send_as_client(method, request, conditions).await?;
         self.inner.note_status(request, response.status).await;
         if request.policy.fills_for_missing_head
@@ -175,7 +176,8 @@ impl FetchRequest {
     /// Whether a `304` forbids serving the object in an outage, although the stored copy allows it.
     fn forbids_use_in_outage(&self, stored: &ObjectHead, classified: &ClassifiedResponse) -> bool {
         let merged = conditional::merge_not_modified(&stored.headers, &classified.response.headers);
-        merged.filter(|_| self.may_fall_back_to(stored, &stored.freshness)).is_some_and(|merged| {
+        let merged = if self.may_fall_back_to(stored, &stored.freshness) { merged } else { None };
+        merged.is_some_and(|merged| {
             let headers = hop::from_stored(&merged);
             let renewed = freshness(&headers, classified.times, &self.rules_of(stored));
             !self.may_fall_back_to(&ObjectHead { headers: merged, ..stored.clone() }, &renewed)
@@ -193,7 +195,8 @@ impl FetchRequest {
         let Some(headers) = conditional::merge_not_modified(&stored.headers, update) else {
             return false;
         };
-        let (headers, rules) = (hop::from_stored(&headers), self.rules_of(stored));
+        let headers = hop::from_stored(&headers);
+        let rules = self.rules_of(stored);
         let renewed = freshness(&headers, classified.times, &rules);
         let now_ms = classified.times.response_ms;
         let is_due = is_within_error_window(&renewed, now_ms)

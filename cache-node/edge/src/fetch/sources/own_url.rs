@@ -38,7 +38,11 @@ impl FetchRequest {
     /// The client's own URL, if it may be requested now. While an origin authorises the client, its
     /// responses update a permission, which is for the key's URL.
     pub(crate) fn usable_own_url(&self) -> Option<&Arc<OwnUrl>> {
-        self.own_url.as_ref().filter(|_| self.authorization.is_none() && self.part().is_none())
+        if self.authorization.is_none() && self.part().is_none() {
+            self.own_url.as_ref()
+        } else {
+            None
+        }
     }
 
     fn with_own_url(&self, own: &OwnUrl) -> Self {
@@ -73,7 +77,8 @@ impl Fetcher {
         own: &OwnUrl,
     ) -> Result<OriginResponse> {
         own.set_answered(true);
-        let (sent, conditions) = (request.with_own_url(own), request.conditions.clone());
+        let sent = request.with_own_url(own);
+        let conditions = request.conditions.clone();
         let answer = self.inner.fetch_as_client(sent.method.clone(), &sent, conditions).await?;
         // The next request fills the key. An unshared response proves nothing about the key,
         // since the parameters may have caused it.

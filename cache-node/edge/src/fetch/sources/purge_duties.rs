@@ -54,7 +54,8 @@ impl FetcherState {
         };
         if may_be_stored && request.policy.digest.is_none() && !is_leased() {
             let labels = self.build_labels(request, &HeaderMap::new()).hashes;
-            let (directory, site) = (&self.directory, request.site.name());
+            let directory = &self.directory;
+            let site = request.site.name();
             let began_with_tier =
                 grantor.map_or_else(|| directory.has_session_lease(), |it| it == Grantor::Tier);
             let fill = ReportedFill { key, site, labels: &labels, requested_ms, began_with_tier };

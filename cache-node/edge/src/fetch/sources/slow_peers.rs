@@ -81,11 +81,14 @@ impl PeerPull<'_> {
         let order =
             order_for_manifest(&holders.nodes, self.job.inner.gatherer.me, &zone, self.job.key());
         let ObjectHolders { object, chunk_count, .. } = *holders;
-        let (peers, key) = (self.job.inner.peers.clone(), self.job.key());
+        let peers = self.job.inner.peers.clone();
+        let key = self.job.key();
         let is_limited = self.may_leave_holders() && chunk_count <= SMALL_MANIFEST_CHUNKS_MAX;
         let inline_body = self.choose_inline_body(holders);
-        let (mut order, mut requests) = (order.into_iter(), FuturesUnordered::new());
-        let (mut unanswered, mut waits) = (Vec::new(), 0);
+        let mut order = order.into_iter();
+        let mut requests = FuturesUnordered::new();
+        let mut unanswered = Vec::new();
+        let mut waits = 0;
         while !is_limited || waits < MANIFEST_WAITS_MAX {
             if let Some(holder) = order.next() {
                 let manifest = peers.fetch_manifest(holder, key, object, inline_body);

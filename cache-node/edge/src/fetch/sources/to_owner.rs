@@ -40,7 +40,8 @@ impl FetcherState {
         if !object.is_borrowed() {
             return Some(object);
         }
-        let (head, chunks) = (object.manifest().head(), object.read_all_chunks().await.ok()?);
+        let head = object.manifest().head();
+        let chunks = object.read_all_chunks().await.ok()?;
         let checked = self.directory.fences(|fences| fences.vouch_for(&head.into()))?;
         let stored =
             self.commit(NewObject::OnDisk(object.manifest(), &chunks), checked).await.ok()?;

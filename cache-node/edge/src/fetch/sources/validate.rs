@@ -160,7 +160,8 @@ impl FlightJob {
     /// through, this asks again for the client's range.
     async fn send_validation(&mut self, head: &ObjectHead) -> Result<ClassifiedResponse> {
         let answer = self.fetch_for_fill(conditional::validators(head)).await?;
-        let (request, status) = (&self.request, answer.response.status);
+        let request = &self.request;
+        let status = answer.response.status;
         let is_personal = status == StatusCode::OK
             && answer
                 .storable

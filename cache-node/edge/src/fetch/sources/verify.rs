@@ -62,7 +62,8 @@ fn verified_after(
     if digests.is_empty() {
         return body;
     }
-    let (site, hash) = (site.name().to_owned(), Some(hash));
+    let site = site.name().to_owned();
+    let hash = Some(hash);
     let verified = VerifyingBody { body, digests, site, hash, left, held: None };
     Box::pin(stream::try_unfold(verified, |mut verified| async move {
         Ok(verified.next().await?.map(|piece| (piece, verified)))
@@ -272,7 +273,8 @@ mod tests {
                 let piece = |text: &&'static str| Ok(Bytes::from_static(text.as_bytes()));
                 let owned: Vec<_> = pieces.iter().map(piece).collect();
                 let body: BodyStream = Box::pin(stream::iter(owned));
-                let (mut sent, mut failed) = (0, false);
+                let mut sent = 0;
+                let mut failed = false;
                 let mut verified = request.verified(body, &head(length, digest));
                 while let Some(piece) = verified.next().await {
                     match piece {

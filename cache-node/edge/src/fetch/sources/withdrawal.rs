@@ -76,7 +76,8 @@ impl FetcherState {
             && (is_within_error_window(&freshness, clock::unix_ms())
                 || is_within_refresh_window(&freshness))
         {
-            let (inner, request) = (Arc::clone(self), request.clone());
+            let inner = Arc::clone(self);
+            let request = request.clone();
             self.wait_briefly(async move { inner.withdraw(&request).await }.boxed()).await;
         }
     }

@@ -225,12 +225,14 @@ impl BudgetEntry {
         priority: &PrioritySource,
         upstreams: &[PauseScopes],
     ) -> Result<(), (OriginLimit, u64)> {
-        let (waker, wait_ms) = (Arc::new(Notify::new()), site.budget.wait_limit_ms());
+        let waker = Arc::new(Notify::new());
+        let wait_ms = site.budget.wait_limit_ms();
         // No client waits for a background request, so it can outlast a longer burst.
         let background_ms = wait_ms.max(site.first_byte_timeout_ms / 2);
         let mut deadline_ms = self.ticket.arrived_ms + background_ms;
         loop {
-            let (priority, now_ms) = (priority.current(), self.budget.now_ms());
+            let priority = priority.current();
+            let now_ms = self.budget.now_ms();
             match priority {
                 RequestPriority::Abandoned => return Err((OriginLimit::Abandoned, 0)),
                 RequestPriority::Client => deadline_ms = deadline_ms.min(now_ms + wait_ms),
@@ -272,9 +274,12 @@ impl OriginClient {
         site: &Site,
         request: &mut OriginRequest,
     ) -> Result<BudgetPermit> {
-        let Some(budgets) = self.budgets.as_ref().filter(|_| site.budget.is_cluster_wide()) else {
+        let Some(budgets) = self.budgets.as_ref() else {
             return Ok(BudgetPermit::default());
         };
+        if !site.budget.is_cluster_wide() {
+            return Ok(BudgetPermit::default());
+        }
         let OriginRequest { method, target, headers, priority, .. } = request;
         let is_background = priority.current() == RequestPriority::Background;
         let full = || self.refuse(OriginLimit::Budget, site.budget.wait_limit_ms());

@@ -30,7 +30,8 @@ impl OriginPauses {
 
     /// How long a request is still paused; 0 if it may be sent.
     pub(super) fn find_pause_ms(&self, scopes: &PauseScopes) -> u64 {
-        let (known, now_ms) = (self.known.lock(), self.now_ms());
+        let known = self.known.lock();
+        let now_ms = self.now_ms();
         scopes.longest_pause_ms(|scope| known.remaining_ms(now_ms, scope))
     }
 

@@ -55,12 +55,18 @@ impl BudgetPermit {
 
     /// Pauses `origin`, or some of its paths, on all nodes if its response asks for that.
     pub(crate) fn apply_retry_after(&self, to: Destination<'_>, head: &Parts) {
-        let (Destination { site, origin }, status, headers) = (to, head.status, &head.headers);
-        let Some(entry) = self.entry.as_ref().filter(|_| self.may_pause) else { return };
+        let Destination { site, origin } = to;
+        let status = head.status;
+        let headers = &head.headers;
+        let Some(entry) = self.entry.as_ref() else { return };
+        if !self.may_pause {
+            return;
+        }
         let Some(pause_ms) = site.budget.pause_ms(status, headers, clock::wall_ms()) else {
             return;
         };
-        let (budget, scopes) = (&entry.budget, PauseScopes::new(origin, &self.target));
+        let budget = &entry.budget;
+        let scopes = PauseScopes::new(origin, &self.target);
         let Some((upstream, is_new)) = budget.pauses.begin(scopes, status, pause_ms) else {
             return;
         };
@@ -75,9 +81,12 @@ impl BudgetPermit {
     pub(crate) fn attach(self, response: OriginResponse) -> OriginResponse {
         let is_empty = response.length == Some(0)
             || matches!(response.status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED);
-        let Some(mut entry) = self.entry.filter(|_| self.has_body && !is_empty) else {
+        let Some(mut entry) = self.entry else {
             return response;
         };
+        if !self.has_body || is_empty {
+            return response;
+        }
         if response.headers.is_event_stream() {
             entry.release_concurrency();
         }

@@ -216,7 +216,8 @@ mod tests {
     fn clients_start_first_in_order_and_within_the_share() {
         let mut queue = leased([1, 0, 0]);
         let prefetch = enqueue(&mut queue, true, 0);
-        let (first, second) = (enqueue(&mut queue, false, 1), enqueue(&mut queue, false, 2));
+        let first = enqueue(&mut queue, false, 1);
+        let second = enqueue(&mut queue, false, 2);
         assert_eq!((queue.demand(0).clients[0], queue.demand(0).total[0]), (2, 3));
         assert!(queue.start(0, prefetch).is_err() && queue.start(0, second).is_err());
         assert!(queue.start(0, first).is_ok() && queue.start(0, second).is_err());
@@ -229,7 +230,8 @@ mod tests {
     #[test]
     fn rates_follow_the_share() {
         let mut queue = leased([0, 20 * REQUEST_COST, 100_000]);
-        let (first, second) = (queue.reserve_bytes(0, 50_000), queue.reserve_bytes(0, 50_000));
+        let first = queue.reserve_bytes(0, 50_000);
+        let second = queue.reserve_bytes(0, 50_000);
         assert_eq!(queue.wait_for_bytes_ms(100, second), 900);
         assert_eq!(queue.wait_for_bytes_ms(500, first), 0);
         assert_eq!(queue.wait_for_bytes_ms(500, second), 500);

@@ -69,12 +69,13 @@ impl OriginClient {
         request: OriginRequest,
         user: HeaderValue,
     ) -> Result<Option<HeaderValue>, CallerError> {
-        let (mut guest, target) = (site.clone(), request.target.clone());
+        let mut guest = site.clone();
+        let target = request.target.clone();
         guest.credentials = Credentials::default();
         let probe = OriginRequest { method: Method::HEAD, is_probe: true, ..request };
         let response = self.send(&guest, probe).await?;
         let is_refused = response.status == StatusCode::UNAUTHORIZED;
-        let challenge = Challenge::from_headers(&response.headers).filter(|_| is_refused);
+        let challenge = if is_refused { Challenge::from_headers(&response.headers) } else { None };
         // Release its budget permit before sending another request.
         drop(response);
         let (Some(Challenge::Bearer(realm)), Some(origin)) = (&challenge, site.origins().next())

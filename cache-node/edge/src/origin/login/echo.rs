@@ -119,7 +119,8 @@ impl SentSecret {
         site: &Site,
         method: &Method,
     ) -> Result<CheckedResponse, &'static str> {
-        let (status, headers) = (response.parts.status, &mut response.parts.headers);
+        let status = response.parts.status;
+        let headers = &mut response.parts.headers;
         let leaks =
             |name: &HeaderName| headers.get_all(name).iter().any(|it| self.is_in_header(it));
         if status.is_redirection() && leaks(&LOCATION) {

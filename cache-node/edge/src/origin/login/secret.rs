@@ -289,7 +289,8 @@ fn parse_login(file: &SecretFile, scheme: Scheme) -> Result<Login, String> {
         Scheme::None | Scheme::Bearer => value(format!("Bearer {}", word()?)).map(Login::Fixed),
         Scheme::S3 => {
             let mut parts = word()?.splitn(3, ':').map(str::to_owned);
-            let (id, secret) = (parts.next(), parts.next());
+            let id = parts.next();
+            let secret = parts.next();
             let pair = id.zip(secret).filter(|(id, secret)| !id.is_empty() && !secret.is_empty());
             let (id, secret) = pair.ok_or(
                 "it does not hold KEY_ID:SECRET_KEY or KEY_ID:SECRET_KEY:SESSION_TOKEN".to_owned(),

@@ -62,7 +62,7 @@ fn declared_length(headers: &HeaderMap) -> Result<Option<u64>, &'static str> {
     for member in lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b',')) {
         let text = std::str::from_utf8(member.trim_ascii()).unwrap_or("");
         let is_number = text.bytes().all(|byte| byte.is_ascii_digit());
-        let length = text.parse::<u64>().ok().filter(|_| is_number);
+        let length = if is_number { text.parse::<u64>().ok() } else { None };
         let length = length.ok_or("a non-numeric Content-Length")?;
         if declared.is_some_and(|before| before != length) {
             return Err("conflicting Content-Length values");
@@ -100,7 +100,7 @@ impl CheckedResponse {
             hop::set(&mut headers, DATE, date::format(clock::wall_ms()));
         }
         // The length in a 304 is that of the stored response.
-        let length = self.declared.filter(|_| status != StatusCode::NOT_MODIFIED);
+        let length = if status != StatusCode::NOT_MODIFIED { self.declared } else { None };
         let silence_max = site.between_bytes_timeout;
         let incoming = IncomingBody::new(self.incoming, "origin", silence_max, trailers.clone());
         held.slot.release_head_permit();

@@ -25,8 +25,8 @@ impl OriginClient {
             return;
         };
         self.metrics.for_site(site.label()).count_unfollowed_redirect();
-        let (mut reported, pair) =
-            (self.bypasses.0.lock(), (site.name().into(), origin.to_string()));
+        let mut reported = self.bypasses.0.lock();
+        let pair = (site.name().into(), origin.to_string());
         if reported.get(&pair).is_some() {
             return;
         }

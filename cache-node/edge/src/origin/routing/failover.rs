@@ -41,7 +41,8 @@ impl OriginClient {
             if matches!(next_body, Some(None)) {
                 break;
             }
-            let (to, next_body) = (Destination { site, origin }, next_body.flatten());
+            let to = Destination { site, origin };
+            let next_body = next_body.flatten();
             // Created before anything is awaited: a request with a body is not `Sync`.
             let mut head = head::build_head(&self.mark, to, &request, next_body.as_ref())?;
             if let Some(target) = request.policy.redirected_from.clone() {

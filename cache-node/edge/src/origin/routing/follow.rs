@@ -70,9 +70,11 @@ impl OriginClient {
             RequestDestination { other_host: None, target: request.target.clone() };
         let mut headers = request.headers.clone();
         let mut redirects: Vec<(StatusCode, HeaderMap)> = Vec::new();
-        let (mut visited, mut linked) = (Vec::new(), None);
+        let mut visited = Vec::new();
+        let mut linked = None;
         let mut response = loop {
-            let (target, hop_headers) = (destination.target.clone(), headers.clone());
+            let target = destination.target.clone();
+            let hop_headers = headers.clone();
             let mut sent = OriginRequest { target, headers: hop_headers, ..request.copy() };
             if sent.is_probe && linked.is_some() {
                 // The origin has allowed the `GET` and named the content. Only the length is missing.
@@ -206,8 +208,8 @@ fn replace_error(site: &Site, method: &Method, error: &OriginResponse) -> Origin
     const DETAIL: &str = "the host that the origin redirects to answered with an error";
     let headers = follow::error_headers(&error.headers);
     let mut response = without_body(error.status, headers, Some(0));
-    if let Some(document) =
-        describe_error(site, error.status, DETAIL).filter(|_| method == Method::GET)
+    if let Some(document) = describe_error(site, error.status, DETAIL)
+        && method == Method::GET
     {
         response.headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         response.length = Some(document.len() as u64);
@@ -238,6 +240,7 @@ fn is_error(status: StatusCode) -> bool {
 }
 
 fn without_body(status: StatusCode, headers: HeaderMap, length: Option<u64>) -> OriginResponse {
-    let (body, trailers) = (Box::pin(stream::empty()), Trailers::default());
+    let body = Box::pin(stream::empty());
+    let trailers = Trailers::default();
     OriginResponse { status, headers, length, body, trailers, source: ContentSource::Requested }
 }

@@ -70,7 +70,10 @@ impl OriginHealth {
 
     /// Returns the next round-robin number; `None` if the site does not use round-robin.
     fn take_turn(&self, site: &Site) -> Option<usize> {
-        let origin = site.origins().next().filter(|_| site.balance == Balance::RoundRobin)?;
+        let origin = site.origins().next()?;
+        if site.balance != Balance::RoundRobin {
+            return None;
+        }
         Some(self.with(Destination { site, origin }, |state| {
             let next = state.turns.wrapping_add(1);
             std::mem::replace(&mut state.turns, next)
@@ -104,7 +107,8 @@ impl OriginHealth {
         };
         let went_down = to.site.origins().count() > 1 && self.with(to, update);
         if went_down {
-            let (site, origin) = (to.site.name(), to.origin);
+            let site = to.site.name();
+            let origin = to.origin;
             tracing::warn!(site, %origin, "an origin is down; trying the others first");
         }
         went_down
@@ -134,7 +138,8 @@ impl OriginClient {
                 _ = ticks.tick() => {}
                 Some(()) = checks.next() => continue,
             }
-            let (sites, now) = (sites.get(), clock::monotonic());
+            let sites = sites.get();
+            let now = clock::monotonic();
             for site in sites.iter().filter(|site| site.origins().count() > 1) {
                 let Some(path) = &site.health.path else { continue };
                 let all = site.origins();
@@ -181,7 +186,9 @@ mod tests {
 
     #[test]
     fn failing_origin_is_tried_last_for_a_while() {
-        let (site, health, start) = (site(), OriginHealth::default(), clock::monotonic());
+        let site = site();
+        let health = OriginHealth::default();
+        let start = clock::monotonic();
         let at = |ms| start + Duration::from_millis(ms);
         let one = Destination { site: &site, origin: site.origins().next().unwrap() };
         let order = |ms| {
@@ -203,7 +210,9 @@ mod tests {
 
     #[test]
     fn health_checks_are_periodic_and_do_not_overlap() {
-        let (site, health, start) = (site(), OriginHealth::default(), clock::monotonic());
+        let site = site();
+        let health = OriginHealth::default();
+        let start = clock::monotonic();
         let one = Destination { site: &site, origin: site.origins().next().unwrap() };
         let is_due = |ms| health.is_due(start + Duration::from_millis(ms), one);
         assert!(is_due(7));

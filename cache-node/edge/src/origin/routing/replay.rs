@@ -62,7 +62,9 @@ impl ReplayableBody {
         if let Some(waker) = shared.waker.take() {
             waker.wake();
         }
-        let (source, reader, mut position) = (Arc::clone(&self.shared), shared.reader, 0);
+        let source = Arc::clone(&self.shared);
+        let reader = shared.reader;
+        let mut position = 0;
         let stream = stream::poll_fn(move |cx| {
             let piece = ready!(source.lock().poll_piece(reader, position, cx));
             position += 1;

@@ -51,7 +51,8 @@ pub struct OriginSetupError(#[from] rustls::Error);
 /// Loads the system's root certificates. Finding none is not an error, since all origins may use
 /// plain HTTP.
 pub(crate) fn load_system_roots() -> RootCertStore {
-    let (found, mut roots) = (rustls_native_certs::load_native_certs(), RootCertStore::empty());
+    let found = rustls_native_certs::load_native_certs();
+    let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(found.certs);
     if roots.is_empty() {
         tracing::warn!(
@@ -137,7 +138,7 @@ impl OriginConnector {
 
     /// The proxy that receives the requests for `uri` themselves, without a tunnel.
     pub(crate) fn find_plain_proxy(&self, uri: &Uri) -> Option<&Proxy> {
-        self.egress.find_proxy(uri).filter(|_| uri.scheme() != Some(&Scheme::HTTPS))
+        if uri.scheme() != Some(&Scheme::HTTPS) { self.egress.find_proxy(uri) } else { None }
     }
 
     /// Returns a copy that decodes targets encoded with `mark`.
@@ -155,7 +156,9 @@ impl OriginConnector {
             None => dial(host, port, self.allows_address).await?,
             Some(proxy) => dial_proxy(proxy, host).await?,
         };
-        if let Some(proxy) = proxy.filter(|_| is_https) {
+        if let Some(proxy) = proxy
+            && is_https
+        {
             let authority = format!("{}:{port}", uri.host().unwrap_or(""));
             proxy::open_tunnel(&mut tcp, proxy, &authority).await?;
         }
@@ -226,7 +229,8 @@ async fn dial_proxy(proxy: &Proxy, host: &str) -> io::Result<Dialed> {
 /// PURE. Interleaves the address families, starting with that of the first address, and keeps the
 /// first few (RFC 8305 section 4).
 fn interleave_families(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
-    let (mut v4, mut v6) = (0, 0);
+    let mut v4 = 0;
+    let mut v6 = 0;
     let with_turn = addresses.into_iter().map(|address| {
         let turn = if address.is_ipv6() { &mut v6 } else { &mut v4 };
         *turn += 1;
@@ -342,7 +346,8 @@ mod tests {
 
     #[tokio::test]
     async fn unresponsive_addresses_cause_only_a_short_delay() {
-        let (one, other) = (unresponsive_listener(), unresponsive_listener());
+        let one = unresponsive_listener();
+        let other = unresponsive_listener();
         let working = TcpListener::bind("127.0.0.1:0").unwrap();
         let working_address = working.local_addr().unwrap();
         let refused: SocketAddr = "127.0.0.1:1".parse().unwrap();

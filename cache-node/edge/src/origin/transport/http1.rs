@@ -114,7 +114,7 @@ impl OriginClient {
             Reuse::Fresh => &pools.http1.fresh,
         };
         let sender = head.extensions().get::<ClientConnectionId>().copied();
-        let sender = sender.filter(|_| has_bound_login(head.headers()));
+        let sender = if has_bound_login(head.headers()) { sender } else { None };
         let handshake = sender.map(|sender| pools.http1.take_handshake(sender));
         let client = handshake.as_deref().unwrap_or(client);
         let progress = body.progress.clone();

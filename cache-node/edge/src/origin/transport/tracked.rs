@@ -79,7 +79,8 @@ impl ConnectionState {
     /// Whether the origin closed a reused connection before it could have read the last request,
     /// and sent no byte in response.
     pub(crate) fn lost_the_race(&self) -> bool {
-        let (asked, ended) = (*self.first_write_at.lock(), *self.ended.lock());
+        let asked = *self.first_write_at.lock();
+        let ended = *self.ended.lock();
         let (Some(asked), Some((end, at))) = (asked, ended) else { return false };
         let limit = self.round_trip.min(ROUND_TRIP_MAX).saturating_sub(NOISE);
         let is_crossing = end == CloseKind::Reset || at.saturating_duration_since(asked) < limit;
@@ -162,7 +163,8 @@ impl AsyncRead for TrackedConnection {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let (room, filled) = (buf.remaining(), buf.filled().len());
+        let room = buf.remaining();
+        let filled = buf.filled().len();
         // Limiting a read needs a zeroed buffer, also for each poll that finds no data.
         let read = if room <= READ_BYTES_MAX {
             ready!(Pin::new(&mut self.socket).poll_read(cx, buf))

@@ -89,7 +89,8 @@ fn site_credentials_apply_only_to_permitted_reads() {
     let origin_access =
         read_credentials(&config(Scheme::S3, "key", false), Access::Origin).unwrap();
     let anonymous = read_credentials(&config(Scheme::Registry, "", false), Access::Origin).unwrap();
-    let (plain, mut own) = (HeaderMap::new(), HeaderMap::new());
+    let plain = HeaderMap::new();
+    let mut own = HeaderMap::new();
     own.insert(AUTHORIZATION, "Basic eA==".parse().unwrap());
     let signed = "/a?X-Amz-Signature=12&X-Amz-Expires=9";
     // Method, target, headers, body, confirmed; then the result for an open site and for

@@ -80,7 +80,8 @@ fn a_cluster_keeps_its_id_and_its_secret() {
     let kept = |name: &str| fs::read_to_string(folder.path().join(name)).unwrap();
     write(folder.path(), &options(folder.path()));
     let id = inspect(folder.path()).unwrap().unwrap().cluster_id;
-    let (secret, ca) = (kept("secret"), kept("ca/ca.pem"));
+    let secret = kept("secret");
+    let ca = kept("ca/ca.pem");
     let grown = UpArgs { nodes: Some(4), ..options(folder.path()) };
     write(folder.path(), &grown);
     let record = inspect(folder.path()).unwrap().unwrap();

@@ -160,7 +160,8 @@ fn read_azure_config(variables: VariableReader<'_>) -> Result<AzureConfig, Strin
             )
         })
     };
-    let (client_id, tenant_id) = (require("AZURE_CLIENT_ID")?, require("AZURE_TENANT_ID")?);
+    let client_id = require("AZURE_CLIENT_ID")?;
+    let tenant_id = require("AZURE_TENANT_ID")?;
     let token_file = require("AZURE_FEDERATED_TOKEN_FILE")?.into();
     let authority = read_endpoint(variables, "AZURE_AUTHORITY_HOST")?;
     let authority = authority.as_deref().unwrap_or(AZURE_AUTHORITY).trim_end_matches('/');
@@ -249,7 +250,8 @@ mod tests {
 
     #[test]
     fn aws_keys_come_from_the_endpoint_that_the_variables_select() {
-        let (agent, agent_v6) = ("http://169.254.170.23/v1/c", "http://[fd00:ec2::23]/v1/c");
+        let agent = "http://169.254.170.23/v1/c";
+        let agent_v6 = "http://[fd00:ec2::23]/v1/c";
         for (variables, expected) in [
             (format!("{WEB_IDENTITY} AWS_ENDPOINT_URL=http://cache"), "https://sts.amazonaws.com"),
             (

@@ -163,7 +163,8 @@ impl OriginClient {
         mut head: Request<()>,
         body: SendBody,
     ) -> Result<CheckedResponse, OriginError> {
-        let (site, scheme) = (to.site, to.site.credentials.scheme);
+        let site = to.site;
+        let scheme = to.site.credentials.scheme;
         let fail = |reason| self.logins.fail(site, reason);
         let audience = self.identities.select_audience(cloud, to).map_err(fail)?;
         if matches!(audience, Audience::Azure { .. }) {

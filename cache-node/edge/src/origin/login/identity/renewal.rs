@@ -52,7 +52,7 @@ enum RenewalStep {
 
 impl RenewalState {
     fn valid_credential(&self, now_ms: u64) -> Option<CloudCredential> {
-        self.credential.clone().filter(|_| now_ms < self.expires_ms)
+        if now_ms < self.expires_ms { self.credential.clone() } else { None }
     }
 
     fn plan(&self, now_ms: u64, refused: Option<&CloudCredential>) -> RenewalStep {

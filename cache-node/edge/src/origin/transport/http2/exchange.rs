@@ -34,7 +34,8 @@ pub(super) async fn exchange(
 ) -> Result<Response<ReceivedBody>, ExchangeError> {
     let StreamSlot { connection, pool } = &stream;
     let interims = head.extensions().get::<Interims>().cloned();
-    let (reads, is_finished) = (connection.state.reads(), body.is_end_stream());
+    let reads = connection.state.reads();
+    let is_finished = body.is_end_stream();
     let is_repeatable = is_repeatable(head.method(), is_finished);
     let (mut response, sink) = match connection.begin_request().send_request(head, is_finished) {
         Ok(sent) => sent,

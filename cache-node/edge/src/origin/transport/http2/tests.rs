@@ -43,7 +43,8 @@ impl Http2Rig {
         let TlsListener { roots, acceptor, listener, url } = bind_tls(&[b"h2"]).await;
         let tasks = Tasks::new();
         let connections = Arc::new(AtomicUsize::new(0));
-        let (count, inner) = (Arc::clone(&connections), tasks.clone());
+        let count = Arc::clone(&connections);
+        let inner = tasks.clone();
         tasks.spawn_until_stopped("origin", async move {
             while let Ok((stream, _)) = listener.accept().await {
                 let number = count.fetch_add(1, Ordering::Relaxed);
@@ -62,7 +63,8 @@ impl Http2Rig {
             async move {
                 let mut builder = h2::server::Builder::new();
                 let opened = builder.max_concurrent_streams(streams).handshake(stream).await;
-                let (mut connection, tasks) = (opened.unwrap(), Tasks::new());
+                let mut connection = opened.unwrap();
+                let tasks = Tasks::new();
                 while let Some(Ok((request, response))) = connection.accept().await {
                     tasks.spawn("origin-stream", answer(request, response));
                 }
@@ -123,7 +125,8 @@ async fn authority_follows_the_site_and_host_is_omitted() {
         let (parts, body) = request.into_parts();
         async move {
             let authority = parts.uri.authority().unwrap();
-            let (host, length) = (parts.headers.get(HOST), parts.headers.get(CONTENT_LENGTH));
+            let host = parts.headers.get(HOST);
+            let length = parts.headers.get(CONTENT_LENGTH);
             let text = read(body).await;
             respond(response, format!("{} {authority} {host:?} {length:?} {text}", parts.method));
         }
