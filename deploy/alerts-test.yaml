@@ -86,6 +86,7 @@ tests:
       - {alertname: ShoalCorruptChunks, eval_time: 8h, exp_alerts: []}
       - {alertname: ShoalBadPeer, eval_time: 8h, exp_alerts: []}
       - {alertname: ShoalStoreOverBudget, eval_time: 8h, exp_alerts: []}
+      - {alertname: ShoalStoreObjectLimit, eval_time: 8h, exp_alerts: []}
       - {alertname: ShoalStoreTooSmall, eval_time: 8h, exp_alerts: []}
       - {alertname: ShoalSessionDown, eval_time: 8h, exp_alerts: []}
       - {alertname: ShoalFileDescriptors, eval_time: 8h, exp_alerts: []}
@@ -605,6 +606,29 @@ tests:
             exp_annotations:
               summary: 'The store of n is above its budget'
               description: 'It holds 101B.'
+  - name: ShoalStoreObjectLimit
+    interval: 1m
+    input_series:
+      - {series: 'shoal_store_bytes{cluster="a", pod="n"}', values: '25x70'}
+      - {series: 'shoal_store_budget_bytes{cluster="a", pod="n"}', values: '100x70'}
+      - {series: 'shoal_store_objects{cluster="a", pod="n"}', values: '4080x70'}
+      - {series: 'shoal_store_objects_max{cluster="a", pod="n"}', values: '4096x70'}
+      - {series: 'shoal_store_bytes{cluster="a", pod="full"}', values: '99x70'}
+      - {series: 'shoal_store_budget_bytes{cluster="a", pod="full"}', values: '100x70'}
+      - {series: 'shoal_store_objects{cluster="a", pod="full"}', values: '4080x70'}
+      - {series: 'shoal_store_objects_max{cluster="a", pod="full"}', values: '4096x70'}
+      - {series: 'shoal_store_bytes{cluster="a", pod="new"}', values: '25x70'}
+      - {series: 'shoal_store_budget_bytes{cluster="a", pod="new"}', values: '100x70'}
+      - {series: 'shoal_store_objects{cluster="a", pod="new"}', values: '2000x70'}
+      - {series: 'shoal_store_objects_max{cluster="a", pod="new"}', values: '4096x70'}
+    alert_rule_test:
+      - alertname: ShoalStoreObjectLimit
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: {cluster: a, pod: n, severity: info}
+            exp_annotations:
+              summary: 'The number of objects limits the store of n'
+              description: 'It uses only 25% of its budget.'
   - name: ShoalStoreTooSmall
     interval: 5m
     input_series:

@@ -254,6 +254,15 @@ groups:
         annotations:
           summary: The store of {{ $labels.pod }} is above its budget
           description: It holds {{ $value | humanize1024 }}B.
+      - alert: ShoalStoreObjectLimit
+        expr: |
+          shoal_store_bytes / shoal_store_budget_bytes < 0.9
+            and shoal_store_objects >= 0.99 * shoal_store_objects_max
+        for: 1h
+        labels: {severity: info}
+        annotations:
+          summary: The number of objects limits the store of {{ $labels.pod }}
+          description: It uses only {{ $value | humanizePercentage }} of its budget.
       - alert: ShoalStoreTooSmall
         expr: |
           sum by (namespace, cluster) (rate(shoal_store_ghost_hit_bytes_total[6h]))

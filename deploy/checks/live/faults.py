@@ -338,6 +338,16 @@ def small_stores(stage):
 
 
 @contextlib.contextmanager
+def few_objects(stage):
+    """A node stores tiny objects until their number is the limit."""
+    node = stage.demo.nodes[0]
+    node.again(with_key("store", "objects = 4096"))
+    with again_and_again(lambda turn: fetch(f"{node.edge}/o/10/tiny-{turn}"), every=0.0):
+        yield
+    node.again()
+
+
+@contextlib.contextmanager
 def few_files(stage):
     """A limit of open files that connections nearly use up."""
     node = stage.demo.nodes[2]
@@ -581,6 +591,7 @@ NODES = [
     (slow_line, [], "a line between nodes that carries 200 KiB/s"),
     (still_node, [], "a node stands still while it is asked"),
     (small_stores, ["ShoalStoreTooSmall"], "stores of 16 MiB, 60 MB asked for in turn"),
+    (few_objects, ["ShoalStoreObjectLimit"], "a store of 4,096 objects, and ever new tiny ones"),
     (slow_disk, ["ShoalSlowLog"], f"a super-node whose syncs take {SLOW_DISK_MS} ms more"),
     (cut_off, ["ShoalIndexBehind"], "a super-node is cut off from the others"),
     (spoilt_index, ["ShoalIndexMismatch"], "a digest changed on a super-node's disk"),

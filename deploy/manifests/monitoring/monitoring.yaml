@@ -336,6 +336,16 @@ spec:
       for: 2m
       labels:
         severity: warning
+    - alert: ShoalStoreObjectLimit
+      annotations:
+        description: It uses only {{ $value | humanizePercentage }} of its budget.
+        summary: The number of objects limits the store of {{ $labels.pod }}
+      expr: |
+        shoal_store_bytes / shoal_store_budget_bytes < 0.9
+          and shoal_store_objects >= 0.99 * shoal_store_objects_max
+      for: 1h
+      labels:
+        severity: info
     - alert: ShoalStoreTooSmall
       annotations:
         description: '{{ $value | humanizePercentage }} of it, if they were half as
