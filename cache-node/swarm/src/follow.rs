@@ -11,6 +11,7 @@
 mod pieces;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -33,6 +34,11 @@ use crate::store::{Store, StoreError, StoredObject};
 
 /// Objects with at most this many chunks are sent with their data.
 pub const FOLLOWED_WHOLE_CHUNKS: u64 = 4;
+/// The last sync of a large file can take longer than followers wait without progress. They therefore
+/// get the first chunk's hash again at this interval, which all releases count as progress.
+const REMINDER_INTERVAL: Duration = Duration::from_secs(2);
+/// Most reminders, after which the followers give up on a hung disk.
+const REMINDERS_MAX: u32 = 150;
 
 type Message = Result<v1::FollowEvent, Status>;
 
@@ -225,6 +231,7 @@ impl FollowerStream {
         whole: bool,
     ) -> Result<(Arc<Manifest>, Option<Arc<StoredObject>>), FollowError> {
         let (mut progress, mut next) = (live.watch(), 0);
+        let mut reminders = if whole { 0 } else { REMINDERS_MAX };
         loop {
             // Read the end first, so that the loop below sees everything that led to it.
             let end = progress.borrow_and_update().end.clone();
@@ -250,9 +257,22 @@ impl FollowerStream {
                         let message = "the fill was abandoned".to_owned();
                         return Err(FollowError::Failed(Reason::Gone, message));
                     },
+                    () = tokio::time::sleep(REMINDER_INTERVAL), if reminders > 0 => {
+                        reminders -= u32::from(self.remind(live).await);
+                    }
                 },
             }
         }
+    }
+
+    /// Tells the follower that the fill only waits for its disk; false if that is not so.
+    async fn remind(&self, live: &Live) -> bool {
+        let Some(hash) = live.hash(0) else { return false };
+        let is_finishing = live.is_finishing.load(Ordering::Relaxed);
+        if is_finishing {
+            self.send_chunk(0, hash, Bytes::new()).await;
+        }
+        is_finishing
     }
 
     /// Sends a complete chunk's hash, and the data that the follower gets from this node.

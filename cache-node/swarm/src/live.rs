@@ -84,6 +84,8 @@ pub struct Live {
     readers: watch::Sender<u32>,
     /// Whether the writer stopped because there were no readers.
     is_unread: AtomicBool,
+    /// Whether all bytes are here, and only wait for the disk.
+    pub(crate) is_finishing: AtomicBool,
 }
 
 impl Deref for Live {
@@ -116,6 +118,7 @@ impl Live {
             followers: AtomicU32::new(0),
             readers: watch::Sender::default(),
             is_unread: AtomicBool::new(false),
+            is_finishing: AtomicBool::new(false),
         })
     }
 
@@ -281,6 +284,7 @@ impl Live {
     /// case they get the rest from memory.
     pub async fn finish(&self, length: u64) -> Result<Arc<StoredObject>, StoreError> {
         self.check_no_pieces_remain()?;
+        self.is_finishing.store(true, Ordering::Relaxed);
         let finished = self.partial.finish(length).await;
         match &finished {
             Ok(stored) => self.close(LiveEnd::Done(stored.clone())),

@@ -14,7 +14,7 @@ use crate::budget::Reservation;
 use crate::error::{Result, StoreError};
 use crate::record::{BodyLocation, BodyRow};
 use crate::sync_pace::{SyncPace, SyncStep};
-use crate::{charge, clock, lock, tasks};
+use crate::{charge, lock, tasks};
 
 /// Orders the threads that work on one file.
 #[derive(Debug, Default)]
@@ -114,7 +114,7 @@ impl PartialObject {
     }
 
     fn sync_when_due(self: &Arc<Self>, bytes: u64) {
-        let step = lock(&self.turns.pace).on_write(bytes);
+        let step = lock(&self.turns.pace).on_write(bytes, self.head.length.is_some());
         match step {
             SyncStep::Continue => {}
             SyncStep::Wait => drop(lock(&self.turns.sync)),
@@ -127,11 +127,10 @@ impl PartialObject {
 
     fn sync_in_background(&self) {
         let _turn = lock(&self.turns.sync);
-        let begun = clock::monotonic();
         if let Err(error) = self.body.file.sync() {
             self.stop_storing(&error);
         }
-        lock(&self.turns.pace).on_synced(clock::since(begun));
+        lock(&self.turns.pace).on_synced();
     }
 
     /// Syncs the complete file. Blocks.

@@ -140,3 +140,15 @@ async fn piece_that_does_not_match_its_hash_is_refused() {
     assert!(error.to_string().contains("a piece that does not match"), "{error}");
     assert_eq!(node.metrics.bad_chunks.get(), 1);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn followers_hear_from_a_fill_that_waits_for_its_disk() {
+    let filler = node(1).await;
+    let taker = node(2).await;
+    let (_entry, live) = begin_fill(&filler, Some(LENGTH)).await;
+    put(&live, &body(LENGTH), 0..usize::MAX).await;
+    live.is_finishing.store(true, std::sync::atomic::Ordering::Relaxed);
+    let mut events = follow_fill(&taker, &filler.me).await.skip(2 + LENGTH.div_ceil(CHUNK_BYTES));
+    let next = tokio::time::timeout(Duration::from_secs(60), events.next()).await.unwrap();
+    assert!(matches!(next, Some(Ok(FillEvent::Chunk { index: 0, .. }))), "{next:?}");
+}
