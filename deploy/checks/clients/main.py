@@ -10,6 +10,7 @@ import access
 import azurite
 import buckets
 import builds
+import containerd_ranges
 import hub
 import images
 import ollama
@@ -34,7 +35,7 @@ PREFETCHED_BYTES_MAX = 4_096
 QUICK = ("tokens", "mirror", "redirects-containerd", "hub-private", "go", "apt", "image-rights",
          "mirror-prefetch", "tokens-prefetch", "hub-prefetch", "pin-image")
 ROWS = {**images.ROWS, **registries.ROWS, **buckets.ROWS, **hub.ROWS, **packages.ROWS,
-        **repositories.ROWS, **ollama.ROWS, **azurite.ROWS, **stargz.ROWS,
+        **repositories.ROWS, **ollama.ROWS, **azurite.ROWS, **stargz.ROWS, **containerd_ranges.ROWS,
         **access.ROWS, **pins.ROWS, **outages.ROWS, **web.ROWS,
         **builds.ROWS, **builds.OUTAGE_ROWS, **builds.PIN_ROWS}
 

@@ -180,7 +180,7 @@ impl SplitFill<'_> {
         let withheld = self.withheld.borrow().as_ref().map(|chunk| chunk.index);
         let mut plan = self.plan.lock();
         if !self.live.is_storing() {
-            plan.restrict(RangeSupport::ClientsOnly);
+            plan.read_in_order();
             // The chunks after it would have to wait in memory.
             if withheld.is_some_and(|index| index != self.last_chunk) {
                 return Err("the disk refuses an object that arrives out of order".to_owned());

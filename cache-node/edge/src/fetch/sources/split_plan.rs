@@ -234,8 +234,15 @@ impl SplitPlan {
         self.adopt_answers();
     }
 
+    /// Reads one segment after the other, for an object that only passes through memory.
+    pub(super) fn read_in_order(&mut self) {
+        self.restrict(RangeSupport::ClientsOnly);
+        self.phase = SpeedPhase::Measuring;
+        self.width = 1;
+    }
+
     /// Ends the splits for good, unless `support` is [`RangeSupport::Usable`].
-    pub(super) fn restrict(&mut self, support: RangeSupport) {
+    fn restrict(&mut self, support: RangeSupport) {
         if self.support == RangeSupport::Usable {
             self.support = support;
         }
