@@ -1,7 +1,7 @@
 //! Chunks of an object that cannot be stored: they stay in memory until all readers of the running
 //! transfer have received them.
 //!
-//! Invariants: at most [`HELD_CHUNKS_MAX`] chunks per object are held, plus one for which a reader
+//! Invariants: at most [`HELD_CHUNKS_MAX`] chunks per writer are held, plus one for which a reader
 //! waits. No chunk is dropped that a local reader still needs, so the origin is read at the speed
 //! of the slowest reader. The edge limits how long a client may pause. This module knows neither
 //! the disk nor the budget.
@@ -95,11 +95,14 @@ impl PassThroughWindow {
         }
     }
 
-    /// Whether the chunk can be added: there is room, or a reader waits for exactly this chunk
-    /// while later chunks occupy the room.
+    /// Whether the chunk can be added: there is room, or a reader waits for exactly this chunk. The
+    /// later chunks of other writers never keep it out, since they are read only after it.
     fn admits(&mut self, index: u32) -> bool {
         let waited_for = !self.readers.is_empty() && index == self.first_needed();
-        self.held.len() < HELD_CHUNKS_MAX || self.drop_one() || waited_for
+        self.held.len() < HELD_CHUNKS_MAX
+            || self.drop_one()
+            || waited_for
+            || self.held.range(..index).count() < HELD_CHUNKS_MAX
     }
 
     /// Drops the first chunk that no reader needs; false if all are needed.

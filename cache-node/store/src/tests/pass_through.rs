@@ -92,7 +92,8 @@ async fn awaited_chunk_is_admitted_when_later_chunks_fill_the_window() {
     fail_next(&store, FileOperation::Write, Errno::IO);
     let all: Vec<_> = chunks(&body).collect();
     for (index, chunk) in all[4..].iter().chain(&all[..4]) {
-        position.advance(if *index < 4 { *index } else { 0 });
+        // A reader may have got a chunk's bytes before the chunk was complete.
+        position.advance(if *index < 4 { *index + 1 } else { 0 });
         let hash = ChunkHash::from_chunk(chunk);
         partial.pass_chunk(*index, chunk.clone(), hash, false).await.unwrap();
     }
