@@ -154,7 +154,8 @@ fn range(bytes: &[u8]) {
 fn vary(bytes: &[u8]) {
     let headers = lines(&VARY, bytes);
     check_invariants(&headers);
-    let (secret, asked) = ([7; 32], lines(&HeaderName::from_static("accept"), bytes));
+    let secret = [7; 32];
+    let asked = lines(&HeaderName::from_static("accept"), bytes);
     let stored = vary::marked(hop::to_stored(&headers), &secret, &asked);
     let head = head(stored);
     if !vary::is_unbounded(&headers) {
@@ -215,7 +216,8 @@ fn authority(bytes: &[u8]) {
         assert!(url.target.starts_with('/') && !url.authority.contains('@'), "{url:?}");
         let location = lines(&http::header::LOCATION, bytes);
         let status = StatusCode::CREATED;
-        let (client_authority, target) = (&*url.authority, &*url.target);
+        let client_authority = &*url.authority;
+        let target = &*url.target;
         let write = invalidate::ClientWrite { method: &Method::PUT, client_authority, target };
         let targets = invalidate::targets(&url.site, write, status, &location);
         assert!(targets.iter().all(|target| target.starts_with('/')), "{targets:?}");
@@ -257,7 +259,10 @@ fn names(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     let (text, body) = text.split_once('\n').unwrap_or((&text, ""));
     // A longer name may exceed the limit once it is completed.
-    let Some(name) = ContentName::parse(text).ok().filter(|_| text.len() < 4_096) else { return };
+    let Some(name) = ContentName::parse(text).ok() else { return };
+    if text.len() >= 4_096 {
+        return;
+    }
     assert_eq!(ContentName::parse(&name.to_string()), Ok(name), "the name does not round-trip");
     let configs = serde_json::json!([
         { "name": "images", "hosts": ["images"], "origin": "http://r.test", "digests": true },

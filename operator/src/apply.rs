@@ -61,7 +61,8 @@ impl Context {
     /// When the API server refuses, or the existing object belongs to somebody else.
     pub fn ensure<K: Writable>(&self, wanted: &K) -> impl Future<Output = kube::Result<()>> {
         Box::pin(async move {
-            let (name, mut body) = (wanted.name_any(), to_json(wanted)?);
+            let name = wanted.name_any();
+            let mut body = to_json(wanted)?;
             body["metadata"]["annotations"][names::FIELDS] = field_names_hash(&body).into();
             if let Some(existing) = self.get_owned(wanted).await? {
                 if existing.owner_references().is_empty() {
@@ -250,7 +251,8 @@ impl Context {
         if object.status() == Some(status) {
             return Ok(());
         }
-        let (name, mut status) = (object.name_any(), to_json(status)?);
+        let name = object.name_any();
+        let mut status = to_json(status)?;
         status.as_object_mut().into_iter().for_each(|all| all.retain(|_, value| !value.is_null()));
         let mut body = json!({
             "apiVersion": K::api_version(&()), "kind": K::kind(&()),
@@ -329,7 +331,8 @@ fn is_ours<K: Resource>(existing: &K, wanted: &K) -> bool {
 }
 
 fn name_taken_error<K: Writable>(wanted: &K) -> kube::Error {
-    let (kind, name) = (K::kind(&()), wanted.name_any());
+    let kind = K::kind(&());
+    let name = wanted.name_any();
     let message = format!(
         "the {kind} {name} already exists and belongs to somebody else; delete it or choose \
          another name, or wait if it is being deleted with an earlier owner of this name"
@@ -399,7 +402,8 @@ mod tests {
             let meta = json!({ "name": "a", "ownerReferences": owners, "managedFields": fields });
             serde_json::from_value::<Secret>(json!({ "metadata": meta })).unwrap()
         };
-        let (wanted, kept) = (secret(Some("1"), ""), secret(None, ""));
+        let wanted = secret(Some("1"), "");
+        let kept = secret(None, "");
         assert!(is_ours(&secret(Some("1"), "x"), &wanted));
         assert!(!is_ours(&secret(Some("2"), MANAGER), &wanted), "an earlier cluster's");
         assert!(!is_ours(&secret(None, "kubectl"), &wanted), "a person's");

@@ -237,7 +237,8 @@ mod tests {
     /// Decides every 15 seconds under a constant load. Returns the final size and the number of
     /// changes.
     fn settle(mut now: usize, load: &Load, targets: &Targets) -> (usize, usize) {
-        let (mut pending, mut changes) = (PendingScale::default(), 0);
+        let mut pending = PendingScale::default();
+        let mut changes = 0;
         for round in 0..400 {
             let decision = decide_size(round * 15, now, Some(load), targets, &pending);
             changes += usize::from(decision.nodes != now);

@@ -323,7 +323,8 @@ impl Context {
         let mut failures = self.failures.lock();
         let count = failures.get(&key).map_or(0, |last| last.count);
         let wait = FAILURE_BACKOFF.pause_after(count);
-        let (retry_at, generation) = (clock::monotonic() + wait, object.meta().generation);
+        let retry_at = clock::monotonic() + wait;
+        let generation = object.meta().generation;
         let last = Failures { count: count.saturating_add(1), retry_at, generation, why };
         if failures.len() >= REMEMBERED_MAX {
             failures.clear();

@@ -75,7 +75,8 @@ pub fn start(tasks: &Tasks, context: &Arc<Context>, namespaces: &[String]) {
 fn start_in(tasks: &Tasks, context: &Arc<Context>, namespace: Option<&String>) {
     // This comes first, because all controllers read the pods that it watches.
     start_pools(tasks, context, namespace);
-    let (client, all) = (&context.client, watcher::Config::default);
+    let client = &context.client;
+    let all = watcher::Config::default;
     let supers = all().labels(&format!("{}={}", names::ROLE, names::SUPER));
 
     let sites: Guarded<CacheSite> = scope(client, namespace);
@@ -121,7 +122,8 @@ fn start_in(tasks: &Tasks, context: &Arc<Context>, namespace: Option<&String>) {
 /// pods a second time, and would not run while thousands of them keep changing.
 fn start_pools(tasks: &Tasks, context: &Arc<Context>, namespace: Option<&String>) {
     const KIND: &str = "CachePool";
-    let (client, all) = (&context.client, watcher::Config::default);
+    let client = &context.client;
+    let all = watcher::Config::default;
     let pods = context.pods.add_watch(namespace);
     tasks.spawn_until_stopped("pods", Arc::clone(&pods).run(scope(client, namespace)));
     let by_pods =
@@ -132,7 +134,8 @@ fn start_pools(tasks: &Tasks, context: &Arc<Context>, namespace: Option<&String>
     let pools = watcher(pools, all()).default_backoff().reflect(writer).applied_objects();
     let by_spec = pools.map_ok(|pool| ObjectRef::from_obj(&pool));
 
-    let (known, clusters): (_, Guarded<CacheCluster>) = (store.clone(), scope(client, namespace));
+    let known = store.clone();
+    let clusters: Guarded<CacheCluster> = scope(client, namespace);
     let clusters = watcher(clusters, all()).default_backoff().touched_objects();
     let by_cluster = clusters.map_ok(move |cluster| {
         let own = matching(&known, |pool: &CachePool| {
@@ -266,7 +269,8 @@ where
     if let Some(left) = context.remaining_backoff(object, "") {
         return Ok(Action::requeue(left));
     }
-    let (namespace, name) = (names::namespace(object), object.name_any());
+    let namespace = names::namespace(object);
+    let name = object.name_any();
     context.metrics.set_started(kind, &namespace, &name, Some(unix_s()));
     let done = Box::pin(reconcile(Arc::new(object.clone()), Arc::clone(&context))).await;
     context.metrics.set_started(kind, &namespace, &name, None);

@@ -40,7 +40,8 @@ pub async fn serve(
     ready: watch::Receiver<Readiness>,
 ) -> std::io::Result<SocketAddr> {
     let listener = TcpListener::bind(address).await?;
-    let (bound, connections) = (listener.local_addr()?, tasks.clone());
+    let bound = listener.local_addr()?;
+    let connections = tasks.clone();
     tasks.spawn_until_stopped("health", async move {
         let free = Arc::new(Semaphore::new(CONNECTIONS_MAX));
         while let Ok(permit) = Arc::clone(&free).acquire_owned().await {
@@ -48,7 +49,8 @@ pub async fn serve(
                 tokio::time::sleep(ACCEPT_PAUSE).await;
                 continue;
             };
-            let (metrics, ready) = (metrics.clone(), ready.clone());
+            let metrics = metrics.clone();
+            let ready = ready.clone();
             connections.spawn_until_stopped("health-connection", async move {
                 let _permit = permit;
                 let service = service_fn(move |request: Request<Incoming>| {

@@ -73,7 +73,9 @@ pub struct Election {
 impl Election {
     /// Creates a candidate called `me` for the lease `name` in `namespace`.
     pub fn new(client: Client, namespace: &str, name: &str, me: &str) -> Self {
-        let (api, name, me) = (Api::namespaced(client, namespace), name.to_owned(), me.to_owned());
+        let api = Api::namespaced(client, namespace);
+        let name = name.to_owned();
+        let me = me.to_owned();
         Self { api, name, me, seen: None, renewed: None }
     }
 

@@ -120,7 +120,8 @@ impl OperatorMetrics {
 
     /// Stores when the running reconciliation of an object started; `None` when it has ended.
     pub fn set_started(&self, kind: &'static str, namespace: &str, name: &str, at_s: Option<i64>) {
-        let (mut objects, key) = (self.objects.lock(), (kind, format!("{namespace}/{name}")));
+        let mut objects = self.objects.lock();
+        let key = (kind, format!("{namespace}/{name}"));
         match at_s {
             Some(at_s) => objects.started_s.insert(key, at_s),
             None => objects.started_s.remove(&key),
@@ -129,7 +130,8 @@ impl OperatorMetrics {
 
     /// Stores the gates for which the steps of an object wait; none for a deleted object.
     pub fn set_waiting(&self, kind: &'static str, namespace: &str, name: &str, gates: Vec<String>) {
-        let (mut objects, key) = (self.objects.lock(), (kind, format!("{namespace}/{name}")));
+        let mut objects = self.objects.lock();
+        let key = (kind, format!("{namespace}/{name}"));
         if gates.is_empty() {
             objects.gates.remove(&key)
         } else {

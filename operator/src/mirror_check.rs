@@ -195,7 +195,8 @@ impl MirrorWatch {
 
 /// Explains that `machine` has pulled `image` directly, with the remedy.
 pub fn describe_ignored(mirror: &RegistryMirror, machine: &str, image: &str) -> String {
-    let (folder, port) = (mirror.folder(), mirror.port);
+    let folder = mirror.folder();
+    let port = mirror.port;
     let remedy = match mirror.runtime() {
         MirrorRuntime::Containerd => format!(
             "containerd's config_path must be exactly registryMirror.hostsDir ({folder}), and \

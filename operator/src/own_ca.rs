@@ -101,7 +101,8 @@ fn check(now_s: i64, cert: &X509Certificate<'_>) -> Result<(), &'static str> {
 /// Copies the name byte by byte, as issued certificates must contain it; `None` if that is
 /// impossible.
 fn copy_subject(subject: &X509Name<'_>) -> Option<DistinguishedName> {
-    let (mut name, mut known) = (DistinguishedName::new(), BTreeSet::new());
+    let mut name = DistinguishedName::new();
+    let mut known = BTreeSet::new();
     for part in subject.iter_rdn() {
         let mut attributes = part.iter();
         let (attribute, None) = (attributes.next()?, attributes.next()) else { return None };

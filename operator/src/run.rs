@@ -135,7 +135,8 @@ pub async fn run(mut options: OperatorOptions) -> Result<(), RunError> {
             ipv6,
             dual_stack: options.pod_ips.len() > 1,
         };
-        let (port, identity) = (options.admin_port, identity.clone());
+        let port = options.admin_port;
+        let identity = identity.clone();
         let mut context = Context::new(client.clone(), metrics.clone(), port, platform, identity);
         context.workloads = WorkloadCache::start(&tasks, &client, options.pin_namespaces.clone());
         let context = Arc::new(context);
@@ -190,7 +191,9 @@ async fn watch_crds(
         }
         let _ = readiness.send(why);
         let obstacle = find_pin_obstacle(&client, namespaces.first()).await;
-        if let Some(why) = obstacle.filter(|_| obstacle != logged) {
+        if let Some(why) = obstacle
+            && obstacle != logged
+        {
             tracing::warn!(why, "CachePins are ignored");
         }
         logged = obstacle;

@@ -155,7 +155,9 @@ pub fn progress(plan: &Plan) -> ConditionUpdate {
     let Some(step) = plan.steps.first() else {
         return condition_update("Progressing", false, "AsWanted", "the desired state is reached");
     };
-    let (name, target, why) = (step.op.name(), step.op.target(), &step.why);
+    let name = step.op.name();
+    let target = step.op.target();
+    let why = &step.why;
     let what = if target.is_empty() {
         format!("{name}: {why}")
     } else {

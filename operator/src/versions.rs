@@ -49,7 +49,8 @@ mod tests {
     use super::*;
 
     fn skew_message(own: &str, member: &str) -> Option<String> {
-        let (name, version) = ("edge-x".to_owned(), member.to_owned());
+        let name = "edge-x".to_owned();
+        let version = member.to_owned();
         skew(own, [(&name, &version)])
     }
 

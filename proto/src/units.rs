@@ -65,7 +65,8 @@ pub fn parse_duration(text: &str) -> Option<Duration> {
     if rest == "0" {
         return Some(Duration::ZERO);
     }
-    let (mut sum_ms, mut units) = (0_u64, DURATIONS_MS.iter());
+    let mut sum_ms = 0_u64;
+    let mut units = DURATIONS_MS.iter();
     loop {
         let (number, after) = split(rest)?;
         let after = after.trim_start();

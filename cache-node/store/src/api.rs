@@ -132,7 +132,12 @@ impl Store {
         object: &StoredObject,
         manifest: Manifest,
     ) -> Result<Arc<StoredObject>> {
-        match object.borrowed.as_ref().filter(|_| self.locate(&manifest.head().key).is_none()) {
+        let borrowed = if self.locate(&manifest.head().key).is_none() {
+            object.borrowed.as_ref()
+        } else {
+            None
+        };
+        match borrowed {
             Some(chunks) => Ok(self
                 .shared
                 .keep_borrowed(borrowed::detach_headers(&manifest), Arc::clone(chunks))),

@@ -21,7 +21,8 @@ impl StoredObject {
     /// in which case the object was dropped, unless it is protected.
     pub async fn read_chunk(&self, index: u32) -> Result<(Bytes, ResponseSource)> {
         let manifest = &self.described.manifest;
-        let Some(hash) = manifest.hash(index).filter(|_| self.has_chunk(index)) else {
+        let hash = if self.has_chunk(index) { manifest.hash(index) } else { None };
+        let Some(hash) = hash else {
             return Err(StoreError::NoChunk { key: manifest.head().key, chunk: index });
         };
         if let Some(chunk) = self.borrowed.as_ref().and_then(|all| all.get(index as usize)) {

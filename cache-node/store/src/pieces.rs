@@ -30,7 +30,8 @@ impl Store {
     /// [`StoreError::NoRoom`] if there is no room for the metadata; [`StoreError::Invalid`] if the
     /// body is so short that it must be stored as a whole.
     pub async fn outline(&self, manifest: Manifest) -> Result<Arc<StoredObject>> {
-        let (key, length) = (manifest.head().key, manifest.length());
+        let key = manifest.head().key;
+        let length = manifest.length();
         if !has_own_file(length) {
             let wanted = "long enough for a file";
             return Err(WireError::field("length", length, wanted).into());
@@ -156,7 +157,8 @@ impl StoredObject {
 
     /// Marks a chunk on disk as present.
     fn admit(&self, chunk: u32, absent: &Absent, growth: &mut Reservation) -> Result<()> {
-        let (shared, key) = (&self.shared, self.described.manifest.head().key);
+        let shared = &self.shared;
+        let key = self.described.manifest.head().key;
         let _turn = shared.commit_turn();
         let here = read(&shared.table)
             .get(&key)

@@ -142,7 +142,8 @@ fn open_catalog_on_any_disk(
     memory: CatalogMemory,
     bodies: &Bodies,
 ) -> Result<(Catalog, RecoveredRecords)> {
-    let (path, mut evictions) = (dir.join(CATALOG_DIR), Evictions::default());
+    let path = dir.join(CATALOG_DIR);
+    let mut evictions = Evictions::default();
     let full = loop {
         match open_catalog(&path, memory, bodies, &evictions.evicted) {
             Err(error) if error.is_disk_full() => {
@@ -211,7 +212,8 @@ fn recover(
     bodies: &Bodies,
     evicted: &HashSet<FileId>,
 ) -> Result<RecoveredRecords, Fault> {
-    let (mut records, mut unusable) = (Vec::new(), Vec::new());
+    let mut records = Vec::new();
+    let mut unusable = Vec::new();
     catalog.visit_records(|key, record| match record {
         Some(record) if !evicted.contains(&record.file) => records.push((key, record)),
         _ => unusable.push(RemovedRecord { key, body: None, unused: true }),

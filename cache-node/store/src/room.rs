@@ -211,7 +211,8 @@ impl StoreState {
     /// limit it before the budget does.
     pub(super) fn measure_capacity(&self) {
         let Some(space) = space(&self.dir) else { return };
-        let (used_bytes, objects) = (self.budget.used(), read(&self.table).len() as u64);
+        let used_bytes = self.budget.used();
+        let objects = read(&self.table).len() as u64;
         let reserve_bytes = reserve_bytes(space.size_bytes);
         let by_disk = space.capacity_bytes(self.keep_free_percent, used_bytes, reserve_bytes);
         let objects_max = self.objects_max as u64;

@@ -51,7 +51,8 @@ impl Scrub {
 
     /// Checks everything, until the store is closed or dropped.
     pub(super) fn run(mut self, shared: &Arc<StoreState>) {
-        let (store, background) = (Arc::downgrade(shared), shared.disk.background.clone());
+        let store = Arc::downgrade(shared);
+        let background = shared.disk.background.clone();
         shared.disk.background.spawn("store-scrub", async move {
             while !background.is_stopped() {
                 let Some((scrub, checked)) = step(self, store.clone()).await else { return };

@@ -71,9 +71,11 @@ impl Slices {
         from: usize,
     ) -> Option<Bytes> {
         let at = from / SLICE_BYTES;
-        let hash = *self.hashes.get(at).filter(|_| self.chunk == index)?;
+        let hash = if self.chunk == index { self.hashes.get(at) } else { None };
+        let hash = *hash?;
         let length = SLICE_BYTES.min(self.length - at * SLICE_BYTES);
-        let (body, offset) = (Arc::clone(body), start + (at * SLICE_BYTES) as u64);
+        let body = Arc::clone(body);
+        let offset = start + (at * SLICE_BYTES) as u64;
         let read = move || {
             let slice = body.file.read_at(length, offset).ok()?;
             (ChunkHash::from_chunk(&slice) == hash).then_some(slice)

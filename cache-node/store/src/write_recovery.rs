@@ -25,7 +25,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// Watches the store's health and recovers it, until the store is closed or dropped.
 pub(super) fn spawn_recovery(shared: &Arc<StoreState>) {
-    let (store, mut health) = (Arc::downgrade(shared), shared.disk.catalog.health.watch());
+    let store = Arc::downgrade(shared);
+    let mut health = shared.disk.catalog.health.watch();
     let writable = shared.metrics.writable.clone();
     writable.set(1);
     shared.disk.background.spawn_until_stopped("store-mend", async move {

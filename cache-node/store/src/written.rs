@@ -105,7 +105,8 @@ impl WrittenChunks {
         }
         let right = |index| {
             let wanted = chunk_length(length, self.chunk_size, index);
-            self.hash(index).filter(|_| self.chunk_length(index) == wanted).ok_or(index)
+            let hash = if self.chunk_length(index) == wanted { self.hash(index) } else { None };
+            hash.ok_or(index)
         };
         (0..chunks.min(CHUNKS_MAX)).map(right).collect()
     }

@@ -51,7 +51,8 @@ pub(super) fn stream(source: ChunkSource) -> BoxStream<'static, Message> {
 
 /// Sends the chunks of a growing object as they arrive; returns whether it became complete.
 async fn send_arrivals(live: &Live, events: &mpsc::Sender<Message>) -> bool {
-    let (mut progress, mut reported) = (live.watch(), 0);
+    let mut progress = live.watch();
+    let mut reported = 0;
     // When the first arrivals were reported, and how many.
     let mut first: Option<(Instant, usize)> = None;
     loop {

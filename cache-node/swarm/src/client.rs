@@ -349,7 +349,8 @@ impl Peers {
         let mut client = self.client(peer)?;
         let (mut skew, events) =
             with_deadline(DEADLINE, Skew::measure(client.follow(request))).await?;
-        let (peers, peer) = (self.clone(), peer.clone());
+        let peers = self.clone();
+        let peer = peer.clone();
         Ok(events.map(move |event| read_event(event?, &mut skew, &peer, &peers)).boxed())
     }
 
@@ -428,7 +429,9 @@ fn limit_silence<T: Send + 'static>(
 }
 
 fn follow_request(key: ObjectKey, me: Follower) -> v1::FollowRequest {
-    let (key, node_id, zone) = (key.to_wire(), me.id.0, me.zone);
+    let key = key.to_wire();
+    let node_id = me.id.0;
+    let zone = me.zone;
     v1::FollowRequest { key, node_id, zone, ..Default::default() }
 }
 
@@ -463,7 +466,8 @@ fn read_event(
         }
         Some(Event::Members(members)) => {
             let nodes = members.node_ids.into_iter().map(NodeId).collect();
-            let (number, of) = (members.place, members.places);
+            let number = members.place;
+            let of = members.places;
             let place = (number < of).then_some(ZonePosition { number, total: of });
             Ok(FillEvent::Members {
                 others: OtherFollowers { nodes, place },

@@ -209,10 +209,12 @@ impl FollowerStream {
             }
             FollowSource::Stored(stored) => {
                 let manifest = stored.manifest();
-                for index in (0..manifest.chunk_count()).filter(|_| whole) {
-                    let data = stored.read_chunk(index).await?.0;
-                    if let Some(hash) = manifest.hash(index) {
-                        self.send_chunk(index, hash, data).await;
+                if whole {
+                    for index in 0..manifest.chunk_count() {
+                        let data = stored.read_chunk(index).await?.0;
+                        if let Some(hash) = manifest.hash(index) {
+                            self.send_chunk(index, hash, data).await;
+                        }
                     }
                 }
                 (manifest.clone(), Some(stored))
@@ -230,7 +232,8 @@ impl FollowerStream {
         live: &Arc<Live>,
         whole: bool,
     ) -> Result<(Arc<Manifest>, Option<Arc<StoredObject>>), FollowError> {
-        let (mut progress, mut next) = (live.watch(), 0);
+        let mut progress = live.watch();
+        let mut next = 0;
         let mut reminders = if whole { 0 } else { REMINDERS_MAX };
         loop {
             // Read the end first, so that the loop below sees everything that led to it.
@@ -351,7 +354,8 @@ impl FollowerStream {
 
     async fn send_piece(&self, index: u32, offset: usize, data: Bytes) {
         self.limit.admit(data.len()).await;
-        let (offset, hash) = (offset as u32, ChunkHash::from_chunk(&data).to_wire());
+        let offset = offset as u32;
+        let hash = ChunkHash::from_chunk(&data).to_wire();
         self.send(Event::Piece(v1::FollowPiece { index, offset, hash, data })).await;
     }
 

@@ -123,13 +123,15 @@ impl Gatherer {
         holders: &[Member],
         live: &Arc<Live>,
     ) -> Result<(), GatherError> {
-        let (key, object) = (manifest.head().key, manifest.object_id());
+        let key = manifest.head().key;
+        let object = manifest.object_id();
         let mut run =
             GatherRun::new(self, live, ChunkTarget { key, object: Some(object), growth: 0 });
         (run.manifest, run.pace) = (Some(manifest.clone()), pace);
         holders.iter().for_each(|holder| run.add_peer(holder, false));
         run.set_known_chunks(manifest.chunk_count(), true);
-        let members = match holders.first().filter(|_| manifest.chunk_count() > 1) {
+        let first_holder = if manifest.chunk_count() > 1 { holders.first() } else { None };
+        let members = match first_holder {
             // The transfer does not wait for this call: the first holder may be gone, and the other
             // holders have the object too.
             Some(first) => stream::once(self.peers.members(first, key, object, self.follower()))
@@ -404,7 +406,8 @@ impl<'a> GatherRun<'a> {
         }
         self.peers.insert(id, member.clone());
         self.on(SwarmEvent::Met(PeerInfo { id, zone: zone(&member.zone), mate }));
-        let (peers, sender) = (self.gatherer.peers.clone(), self.sender.clone());
+        let peers = self.gatherer.peers.clone();
+        let sender = self.sender.clone();
         let (abort, registration) = AbortHandle::new_pair();
         let listening = listen(peers, member.clone(), mate, self.wanted, sender);
         self.tasks.push(Abortable::new(listening, registration).map(drop).boxed());
@@ -417,8 +420,9 @@ impl<'a> GatherRun<'a> {
         let Some(member) = self.peers.get(&peer).cloned() else { return };
         let (abort, registration) = AbortHandle::new_pair();
         self.aborts.insert(request, abort);
-        let (peers, wanted, sender) =
-            (self.gatherer.peers.clone(), self.wanted, self.sender.clone());
+        let peers = self.gatherer.peers.clone();
+        let wanted = self.wanted;
+        let sender = self.sender.clone();
         let task = async move {
             let ended = receive(&peers, &member, wanted, request, &chunks, &sender).await;
             // Sending cannot fail while this run is polled.

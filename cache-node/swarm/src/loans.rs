@@ -123,7 +123,8 @@ impl Loan {
         holder: &Member,
         manifest: Arc<Manifest>,
     ) -> Result<Self, RpcError> {
-        let (key, object) = (manifest.head().key, manifest.object_id());
+        let key = manifest.head().key;
+        let object = manifest.object_id();
         let request = v1::LendRequest { key: key.to_wire(), object_id: object.to_wire() };
         let events = with_deadline(LEND_DEADLINE, peers.client(holder)?.lend(request)).await?;
         let recall = Mutex::new(events.peekable());

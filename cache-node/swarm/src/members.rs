@@ -71,7 +71,8 @@ impl Swarms {
                 followers.entry(me.id).or_insert((me.zone, 0)).1 += 1;
             }
         });
-        let (followers, next) = (sender.subscribe(), clock::monotonic());
+        let followers = sender.subscribe();
+        let next = clock::monotonic();
         SwarmMembership { swarms: self.clone(), key, me, followers, next }
     }
 }

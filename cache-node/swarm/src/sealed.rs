@@ -134,7 +134,8 @@ mod tests {
     const KEY: ObjectKey = ObjectKey::new([5; 32]);
 
     fn source(target: &str) -> Source {
-        let (site, authority) = ("docs".into(), "docs.test".into());
+        let site = "docs".into();
+        let authority = "docs.test".into();
         Source { site, authority, target: target.into(), part: None, secure: false }
     }
 
@@ -160,7 +161,8 @@ mod tests {
     fn ciphertext_reveals_only_a_coarse_length() {
         let sealer = Sealer::new(&[1; 32]);
         let sealed = |target: &str| sealer.seal(&KEY, source(target)).unwrap();
-        let (short, long) = (sealed("/"), sealed("/canary-canary-canary"));
+        let short = sealed("/");
+        let long = sealed("/canary-canary-canary");
         assert_eq!(short.len(), long.len());
         assert_ne!(sealed("/"), short, "each message has its own key");
         assert!(!long.windows(6).any(|bytes| bytes == b"canary"));

@@ -147,7 +147,8 @@ impl PeerService {
         metrics: TransferMetrics,
     ) -> Self {
         let uploads = Arc::new(Semaphore::new(UPLOADS_MAX));
-        let (slots, swarms) = (UploadSlots::with_gauge(metrics.waiting.clone()), Arc::default());
+        let slots = UploadSlots::with_gauge(metrics.waiting.clone());
+        let swarms = Arc::default();
         Self {
             me,
             room: CopyRoom::new(Arc::clone(&store)),
@@ -347,7 +348,8 @@ impl Peer for PeerService {
         } else {
             FollowTarget::Stored(self.stored(key, id_from("object_id", &request.object_id)?).await?)
         };
-        let (store, fills) = (self.store.clone(), self.fills.clone());
+        let store = self.store.clone();
+        let fills = self.fills.clone();
         // The response starts at once; its first message follows when the origin has sent a head.
         Ok(timestamped(follow::stream(find, membership, store, fills, self.limit.clone())))
     }
@@ -431,7 +433,8 @@ impl Peer for PeerService {
         request: Request<v1::SurveyRequest>,
     ) -> Result<Response<v1::SurveyReply>, Status> {
         let key: ObjectKey = id_from("key", &request.into_inner().key)?;
-        let (budget, pinned) = (self.store.usage().budget_bytes, self.store.protected_usage().0);
+        let budget = self.store.usage().budget_bytes;
+        let pinned = self.store.protected_usage().0;
         // Zero would mean that the size is unknown.
         let budget_bytes = budget.saturating_sub(pinned).max(1);
         Ok(Response::new(v1::SurveyReply { budget_bytes, ..self.build_survey(&key) }))

@@ -65,7 +65,8 @@ mod tests {
         let response_time_ms = clock::unix_ms() + 1_800_000;
         let freshness = Some(v1::Freshness { response_time_ms, ..Default::default() });
         let mut first = v1::ObjectHead { freshness, ..Default::default() };
-        let (mut last, mut skew) = (first.clone(), Skew(0));
+        let mut last = first.clone();
+        let mut skew = Skew(0);
         skew.convert(Some(&mut first));
         skew.convert(Some(&mut last));
         assert_eq!(first, last);

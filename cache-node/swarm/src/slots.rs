@@ -90,7 +90,8 @@ impl UploadSlots {
     }
 
     fn new(count: usize, held_max: Duration, waiting: IntGauge) -> Arc<Self> {
-        let (free, next) = (Semaphore::new(count), AtomicU64::new(0));
+        let free = Semaphore::new(count);
+        let next = AtomicU64::new(0);
         Arc::new(Self { free, taken: Mutex::default(), next, held_max, waiting })
     }
 
@@ -223,9 +224,12 @@ mod tests {
     async fn slots_are_granted_in_request_order() {
         let waiting = IntGauge::new("waiting", "waiting").unwrap();
         let slots = UploadSlots::new(2, Duration::from_secs(3600), waiting.clone());
-        let (one, _two) = (slots.take().await, slots.take().await);
-        let (first, second) = (slots.take(), slots.take());
-        let (mut first, mut second) = (std::pin::pin!(first), std::pin::pin!(second));
+        let one = slots.take().await;
+        let _two = slots.take().await;
+        let first = slots.take();
+        let second = slots.take();
+        let mut first = std::pin::pin!(first);
+        let mut second = std::pin::pin!(second);
         assert!(first.as_mut().now_or_never().is_none());
         assert!(second.as_mut().now_or_never().is_none());
         assert_eq!(waiting.get(), 2);

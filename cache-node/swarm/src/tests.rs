@@ -178,7 +178,8 @@ async fn a_lying_peer_is_dropped_and_its_chunks_come_from_an_honest_one() {
 }
 
 async fn assert_liar_is_replaced(transport: TestTransport) {
-    let (honest, taker) = (node_by(transport, 1).await, node_by(transport, 2).await);
+    let honest = node_by(transport, 1).await;
+    let taker = node_by(transport, 2).await;
     let body = body(LENGTH);
     let manifest = Arc::new(honest.hold(&body).await);
     let liar = liar(transport, body.clone(), PeerLie::Flipped, &honest.tasks).await;
@@ -225,7 +226,8 @@ async fn a_manifest_of_another_object_is_refused() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_small_object_comes_with_its_manifest() {
-    let (holder, taker) = (node(1).await, node(2).await);
+    let holder = node(1).await;
+    let taker = node(2).await;
     let chunk_bytes = CHUNK_BYTES_MIN as usize;
     for (length, has_body) in [(900, true), (chunk_bytes, true), (chunk_bytes + 1, false)] {
         let body = body(length);
@@ -241,7 +243,8 @@ async fn a_small_object_comes_with_its_manifest() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_small_bodies_come_with_manifests_while_many_large_ones_are_requested() {
-    let (holder, taker) = (node(1).await, node(2).await);
+    let holder = node(1).await;
+    let taker = node(2).await;
     let permits = crate::client::CHUNK_REPLIES_MAX as u32;
     let _open = taker.peers.chunk_replies.try_acquire_many(permits).unwrap();
     for (length, has_body) in [(900, true), (100_000, false)] {
@@ -253,7 +256,8 @@ async fn only_small_bodies_come_with_manifests_while_many_large_ones_are_request
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn chunks_are_served_between_completion_and_the_record_of_the_result() {
-    let (mate, taker) = (node(1).await, node(2).await);
+    let mate = node(1).await;
+    let taker = node(2).await;
     let body = body(900);
     let live = mate.begin(Some(900), Some(LeaseId(77))).await;
     mate.fills.register_growing(&live);
@@ -266,7 +270,8 @@ async fn chunks_are_served_between_completion_and_the_record_of_the_result() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_transfer_that_becomes_a_fill_serves_chunks_to_followers() {
-    let (mate, taker) = (node(1).await, node(2).await);
+    let mate = node(1).await;
+    let taker = node(2).await;
     let body = body(900);
     let live = mate.begin(Some(900), None).await;
     mate.fills.register_growing(&live);
@@ -282,7 +287,8 @@ fn follower(node: &TestPeer) -> Follower {
 }
 
 async fn follows(taker: TestPeer, filler: Member, others: Vec<Member>) -> TestPeer {
-    let (me, others) = (follower(&taker), others.iter().collect::<Vec<_>>());
+    let me = follower(&taker);
+    let others = others.iter().collect::<Vec<_>>();
     let events = taker.peers.follow(&filler, KEY, LeaseId(77), me, false, 0).await.unwrap();
     let mut events = events.boxed();
     let head_sent = events.next().await.unwrap().unwrap();
@@ -304,7 +310,9 @@ async fn follows(taker: TestPeer, filler: Member, others: Vec<Member>) -> TestPe
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_of_a_finished_fill_learns_its_hashes() {
-    let (filler, taker, body) = (node(1).await, node(2).await, body(LENGTH));
+    let filler = node(1).await;
+    let taker = node(2).await;
+    let body = body(LENGTH);
     let manifest = filler.hold(&body).await;
     filler.fills.record_grown(KEY, 77, manifest.object_id());
     let taker = follows(taker, filler.me.clone(), vec![filler.me.clone()]).await;
@@ -313,7 +321,9 @@ async fn a_follower_of_a_finished_fill_learns_its_hashes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn followers_of_a_fill_exchange_chunks() {
-    let (filler, one, two) = (node(1).await, node(2).await, node(3).await);
+    let filler = node(1).await;
+    let one = node(2).await;
+    let two = node(3).await;
     let body = body(LENGTH);
     let entry = filler.fills.expect(KEY);
     let lease = LeaseId(77);
@@ -322,7 +332,8 @@ async fn followers_of_a_fill_exchange_chunks() {
     filler.fills.register_growing(&live);
     entry.live(live.clone());
     let everybody = vec![filler.me.clone(), one.me.clone(), two.me.clone()];
-    let (of_one, of_two) = (filler.me.clone(), filler.me.clone());
+    let of_one = filler.me.clone();
+    let of_two = filler.me.clone();
     let one = follows(one, of_one, everybody.clone());
     let two = follows(two, of_two, everybody);
     let fills = async {
@@ -350,7 +361,9 @@ async fn two_fetches_into_one_object_do_not_mix_their_bytes() {
     let node = node(1).await;
     let live = node.begin(Some(LENGTH), None).await;
     assert!(live.announce(0, ChunkHash::from_chunk(b"known")));
-    let (rest, hole, known) = (live.open_tail(), live.open_tail(), live.open_tail());
+    let rest = live.open_tail();
+    let hole = live.open_tail();
+    let known = live.open_tail();
     rest.push(4, &"four".into());
     hole.push(1, &"one".into());
     known.push(0, &"kn".into());
@@ -383,9 +396,11 @@ async fn wait_for_readers_returns_on_arrival_and_departure() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn mates_supply_missing_chunks_after_the_filler_is_lost() {
-    let (one, two) = (node(1).await, node(2).await);
+    let one = node(1).await;
+    let two = node(2).await;
     let body = body(LENGTH);
-    let (mine, theirs) = (one.begin(Some(LENGTH), None).await, two.begin(Some(LENGTH), None).await);
+    let mine = one.begin(Some(LENGTH), None).await;
+    let theirs = two.begin(Some(LENGTH), None).await;
     put(&mine, &body, 0..3).await;
     put(&theirs, &body, 2..12).await;
     for (index, chunk) in body.chunks(CHUNK_BYTES_MIN as usize).enumerate().take(12) {
@@ -409,7 +424,8 @@ async fn mates_supply_missing_chunks_after_the_filler_is_lost() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failed_follow_reports_its_reason() {
-    let (filler, taker) = (node(1).await, node(2).await);
+    let filler = node(1).await;
+    let taker = node(2).await;
     let reason = async |lease: u64| {
         let events = taker
             .peers
@@ -440,7 +456,8 @@ async fn failed_follow_reports_its_reason() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failed_fill_is_reported_to_its_followers() {
-    let (filler, taker) = (node(1).await, node(2).await);
+    let filler = node(1).await;
+    let taker = node(2).await;
     let entry = filler.fills.expect(KEY);
     entry.begin(Some(LeaseId(5)));
     let live = filler.begin(None, Some(LeaseId(5))).await;

@@ -35,10 +35,13 @@ fn check(files: &[(&str, &String)]) -> CommandOutput {
 
 #[test]
 fn certificates_are_paired_with_their_keys_in_any_layout() {
-    let ((cert, key), (ca, ca_key)) = (issue(Some("a.test"), 4000), issue(None, 4000));
-    let ((old, old_key), (_, account)) = (issue(Some("a.test"), 2001), issue(None, 4000));
+    let (cert, key) = issue(Some("a.test"), 4000);
+    let (ca, ca_key) = issue(None, 4000);
+    let (old, old_key) = issue(Some("a.test"), 2001);
+    let (_, account) = issue(None, 4000);
     let (by_address, address_key) = issue(Some("192.0.2.1"), 4000);
-    let (chain, reversed) = (format!("{cert}{ca}"), format!("{ca}{cert}"));
+    let chain = format!("{cert}{ca}");
+    let reversed = format!("{ca}{cert}");
     let combined = format!("{key}{chain}");
     let dropped = issue(Some("dropped.test"), 2001);
     // The first file of each layout is the one to serve.
@@ -78,8 +81,10 @@ fn certificates_are_paired_with_their_keys_in_any_layout() {
 
 #[test]
 fn unusable_certificates_are_named_with_their_cause() {
-    let ((cert, key), (ca, ca_key)) = (issue(Some("a.test"), 4000), issue(None, 4000));
-    let ((old, old_key), good) = (issue(Some("a.test"), 2001), issue(Some("b.test"), 4000));
+    let (cert, key) = issue(Some("a.test"), 4000);
+    let (ca, ca_key) = issue(None, 4000);
+    let (old, old_key) = issue(Some("a.test"), 2001);
+    let good = issue(Some("b.test"), 4000);
     let joined = format!("{}{ca}", cert.trim_end());
     for (mut files, expected, cause) in [
         (vec![("a.crt", &cert)], EX_USAGE, "a.crt is not served"),
@@ -135,7 +140,8 @@ fn a_dedicated_ca_and_its_key_cause_no_warning() {
     params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     params.key_usages = vec![rcgen::KeyUsagePurpose::KeyCertSign];
     let pair = rcgen::KeyPair::generate().unwrap();
-    let (ca, ca_key) = (params.self_signed(&pair).unwrap().pem(), pair.serialize_pem());
+    let ca = params.self_signed(&pair).unwrap().pem();
+    let ca_key = pair.serialize_pem();
     let (cert, key) = issue(Some("a.test"), 4000);
     let done = check(&[("a.crt", &cert), ("a.key", &key), ("ca.crt", &ca), ("ca.key", &ca_key)]);
     assert_eq!(done.code, Some(0), "{}", done.errors);

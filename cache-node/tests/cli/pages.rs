@@ -41,7 +41,8 @@ pub(crate) fn bash_completions(path: &str, line: &[&str]) -> Vec<String> {
     assert_eq!(script.code, Some(0), "{}", script.errors);
     let (_, declaration) = script.output.split_once("complete -F ").unwrap();
     let function = declaration.split_whitespace().next().unwrap();
-    let (last, before) = (line.len() - 1, line[line.len() - 2]);
+    let last = line.len() - 1;
+    let before = line[line.len() - 2];
     let words: Vec<String> = line.iter().map(|word| format!("'{word}'")).collect();
     let query = format!(
         "{}\nCOMP_WORDS=({})\nCOMP_CWORD={last}\n{function} '{}' '{}' '{before}'\n\

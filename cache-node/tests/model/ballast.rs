@@ -15,7 +15,8 @@ const OBJECTS: u64 = FULL_BUDGET_MIB / OBJECT_MIB - 2;
 
 fn send_object(mut stream: TcpStream) -> io::Result<()> {
     BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty);
-    let (lines, length) = ("Cache-Control: max-age=86400\r\nConnection: close", OBJECT_MIB << 20);
+    let lines = "Cache-Control: max-age=86400\r\nConnection: close";
+    let length = OBJECT_MIB << 20;
     write!(stream, "HTTP/1.1 200 OK\r\n{lines}\r\nContent-Length: {length}\r\n\r\n")?;
     stream.write_all(&vec![0; length as usize])
 }

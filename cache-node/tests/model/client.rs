@@ -87,7 +87,7 @@ pub(crate) fn compose_follow_up(
     request: &WireRequest,
     response: &WireResponse,
 ) -> Option<WireRequest> {
-    let location = response.headers.get("location").filter(|_| response.is_redirect());
+    let location = if response.is_redirect() { response.headers.get("location") } else { None };
     let next_page = || Some(response.headers.get("link")?.strip_prefix('<')?.split_once('>')?.0);
     let (authority, target) = split_url(location.or_else(next_page)?);
     let at_cache = authority.is_empty() || authority == world.site_host();
@@ -118,7 +118,8 @@ pub(crate) async fn send_request(
     request: &WireRequest,
     body: String,
 ) -> WireResponse {
-    let (mut response, mut received) = (WireResponse::default(), Vec::new());
+    let mut response = WireResponse::default();
+    let mut received = Vec::new();
     let exchange = exchange(dial, request, body, &mut response, &mut received);
     let result = tokio::time::timeout(EXCHANGE_DEADLINE, exchange).await;
     let failure = match result {
@@ -166,7 +167,8 @@ async fn exchange(
     for (name, value) in &request.headers.0 {
         message = message.header(name, value);
     }
-    let (body, mut connection) = (Full::new(Bytes::from(body)), JoinSet::new());
+    let body = Full::new(Bytes::from(body));
+    let mut connection = JoinSet::new();
     let reply = if dial.http2 {
         let (mut sender, driver) =
             http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await?;

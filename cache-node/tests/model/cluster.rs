@@ -160,8 +160,8 @@ impl ModelCluster {
         let begun = self.call(0, "POST", "/v1/prefetch", prefetch).await;
         let begun: Value = serde_json::from_slice(&begun.body).unwrap_or_default();
         let Some(id) = begun["id"].as_str() else { return false };
-        let (path, is_finished) =
-            (format!("/v1/prefetch/{id}"), |it: &Value| it["finished"] == true);
+        let path = format!("/v1/prefetch/{id}");
+        let is_finished = |it: &Value| it["finished"] == true;
         self.call_until(0, "GET", &path, &Value::Null, is_finished).await["failed"] == 0
     }
 

@@ -44,7 +44,8 @@ fn accept_codings(rng: &mut ScenarioRng, steps: &mut [Step]) {
 
 /// Reads a public page until it is compressed, and again after it has changed.
 fn add_episode(rng: &mut ScenarioRng, scenario: &mut Scenario) {
-    let (page, group) = (scenario.resources.len(), scenario.readers.len());
+    let page = scenario.resources.len();
+    let group = scenario.readers.len();
     scenario.readers.push(User::ALL.to_vec());
     let cache_control = "public, max-age=600";
     let resource = Resource::new("/styles{run}/site.css", "styles", group);

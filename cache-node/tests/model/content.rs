@@ -25,7 +25,8 @@ impl Edition {
 
     pub(crate) fn from_path(path: &str) -> Option<Self> {
         let mut parts = path.split('/');
-        let (resource, version) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
+        let resource = parts.next()?.parse().ok()?;
+        let version = parts.next()?.parse().ok()?;
         let name = parts.next()?;
         let user = User::ALL.into_iter().find(|user| user.name() == name)?;
         Some(Self { resource, version, user, german: parts.next()?.parse().ok()? })
@@ -51,7 +52,8 @@ impl World {
     }
 
     pub(crate) fn body_and_digest(&self, edition: Edition) -> (Bytes, String) {
-        let (resource, label) = (&self.scenario.resources[edition.resource], self.label(edition));
+        let resource = &self.scenario.resources[edition.resource];
+        let label = self.label(edition);
         let make = || {
             let mut body = vec![0; resource.length];
             blake3::Hasher::new().update(label.as_bytes()).finalize_xof().fill(&mut body);
@@ -94,8 +96,8 @@ impl World {
 
     /// Adds the headers that content and the redirect to it have in common.
     pub(crate) fn describe(&self, response: &mut WireResponse, edition: Edition) {
-        let (resource, headers) =
-            (&self.scenario.resources[edition.resource], &mut response.headers);
+        let resource = &self.scenario.resources[edition.resource];
+        let headers = &mut response.headers;
         if !resource.cache_control.is_empty() {
             headers.set("cache-control", resource.cache_control);
         }
@@ -133,7 +135,8 @@ impl World {
     ) -> HostAnswer {
         let resource = &self.scenario.resources[edition.resource];
         let intact = self.body_and_digest(edition).0;
-        let body = match state.trouble.filter(|_| resource.names_its_digest()) {
+        let body_trouble = if resource.names_its_digest() { state.trouble } else { None };
+        let body = match body_trouble {
             Some(Trouble::EmptiesBodies) => Bytes::new(),
             Some(Trouble::FlipsBytes) if !intact.is_empty() => {
                 [b"damaged-", &intact[8..]].concat().into()
@@ -149,7 +152,9 @@ impl World {
         let changing = resource.validator == Validator::Changing;
         let etag = self.origin_etag(edition).or(changing.then(|| format!("\"changing-{serial}\"")));
         let hidden = request.method == "HEAD" && resource.has(Quirk::HeadWithoutEtag);
-        if let Some(etag) = etag.filter(|_| !hidden) {
+        if let Some(etag) = etag
+            && !hidden
+        {
             headers.set("etag", etag);
         }
         if resource.has(Quirk::DateBeatsEtag) {

@@ -75,7 +75,7 @@ impl World {
 
     /// Stands in for AWS Signature Version 4, and covers the same parts of a request.
     fn sign(&self, user: User, request: &WireRequest, with_range: bool) -> String {
-        let range = request.headers.get("range").filter(|_| with_range);
+        let range = if with_range { request.headers.get("range") } else { None };
         let key = self.token(user, MockHost::Origin);
         let text = format!("{key} {} {} {range:?}", request.method, request.path());
         format!("{key}-{}", &sha256_hex(text.as_bytes())[..16])

@@ -92,9 +92,12 @@ impl<F: ScenarioFamily> FailedRun<F> {
 
 /// Runs the selected seeds, and panics if any fails.
 pub(crate) async fn run_seeds<F: ScenarioFamily>(cluster: &ModelCluster) {
-    let (seeds, name): (Vec<_>, _) = (select_seeds().collect(), F::NAME);
+    let seeds: Vec<_> = select_seeds().collect();
+    let name = F::NAME;
     let reports_max = read_number("REPORTS").unwrap_or(1) as usize;
-    let (mut coverage, mut failed, mut finished) = (CoverageCounts::default(), Vec::new(), 0);
+    let mut coverage = CoverageCounts::default();
+    let mut failed = Vec::new();
+    let mut finished = 0;
     let start = Instant::now();
     for batch in seeds.chunks(F::BATCH_MAX) {
         let scenarios = batch.iter().map(|seed| F::generate(*seed)).collect();

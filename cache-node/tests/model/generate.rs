@@ -131,8 +131,10 @@ impl StepWriter {
 
     /// Both nodes pull the first layer, and then a client reads the last resource through a prefix.
     fn add_pull_episode(&mut self) {
-        let (layer, last) = (0, self.scenario.resources.len() - 1);
-        let (reader, other) = (self.pick_reader(layer), self.pick_reader(last));
+        let layer = 0;
+        let last = self.scenario.resources.len() - 1;
+        let reader = self.pick_reader(layer);
+        let other = self.pick_reader(last);
         for node in [0, 1] {
             self.scenario.steps.push(Step::Visit(Visit::plain(reader, layer, node)));
         }
@@ -144,8 +146,10 @@ impl StepWriter {
     fn add_episode(&mut self) {
         self.node = self.rng.below(2);
         let count = self.scenario.resources.len();
-        let (resource, neighbour) = (self.rng.below(count), self.rng.below(count));
-        let (owner, other) = (self.pick_reader(resource), self.rng.pick(&User::CLIENTS));
+        let resource = self.rng.below(count);
+        let neighbour = self.rng.below(count);
+        let owner = self.pick_reader(resource);
+        let other = self.rng.pick(&User::CLIENTS);
         match self.rng.below(20) {
             0..=3 => {
                 self.add_plain(owner, resource);
@@ -184,7 +188,8 @@ impl StepWriter {
     fn add_twin_episode(&mut self, owner: User, resource: usize) {
         let resources = &self.scenario.resources;
         let is_twin = |index: &usize| {
-            let (it, own) = (&resources[*index], &resources[resource]);
+            let it = &resources[*index];
+            let own = &resources[resource];
             *index != resource && (it.content == own.content || it.digest_from == Some(resource))
         };
         let twins: Vec<_> = (0..resources.len()).filter(is_twin).collect();
@@ -192,7 +197,8 @@ impl StepWriter {
         let group = resources[twin].group;
         let siblings: Vec<_> =
             (0..resources.len()).filter(|it| resources[*it].group == group).collect();
-        let (other, sibling) = (self.pick_reader(twin), self.rng.pick(&siblings));
+        let other = self.pick_reader(twin);
+        let sibling = self.rng.pick(&siblings);
         self.add_plain(owner, resource);
         if self.rng.chance(50) {
             self.add_plain(other, sibling);
@@ -222,7 +228,8 @@ impl StepWriter {
     }
 
     fn add_crowd(&mut self, resource: usize) {
-        let (plain, mut steps) = (self.rng.chance(50), Vec::new());
+        let plain = self.rng.chance(50);
+        let mut steps = Vec::new();
         for _ in 0..3 + self.rng.below(3) {
             let user = if self.rng.chance(70) {
                 self.pick_reader(resource)
@@ -257,7 +264,8 @@ impl StepWriter {
         if damage {
             troubles = vec![Trouble::FlipsBytes, Trouble::EmptiesBodies];
         }
-        let (trouble, warm) = (self.rng.pick(&troubles), !damage && self.rng.chance(65));
+        let trouble = self.rng.pick(&troubles);
+        let warm = !damage && self.rng.chance(65);
         if warm {
             self.add_plain(owner, resource);
         }
@@ -360,7 +368,8 @@ impl StepWriter {
     }
 
     fn pick_extras(&mut self, index: usize) -> Vec<Extra> {
-        let (scenario, signed) = (&self.scenario, usize::from(self.is_signed()));
+        let scenario = &self.scenario;
+        let signed = usize::from(self.is_signed());
         let resource = &scenario.resources[index];
         let registry = scenario.kind == UpstreamKind::Registry && resource.host == MockHost::Origin;
         let possible = [

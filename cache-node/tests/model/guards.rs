@@ -108,7 +108,8 @@ pub(crate) fn add_signature(request: &WireRequest, terms: &SignatureTerms) -> Wi
     let sign = |text: &str| BASE64URL.encode(hmac::sign(&key, text.as_bytes()).as_ref());
     let prefix = BASE64URL.encode(format!("{base}{directory}").as_bytes());
     let fields = format!("Expires={expires_s}&KeyName={key_name}");
-    let (policy, mut signed) = (format!("URLPrefix={prefix}&{fields}"), request.clone());
+    let policy = format!("URLPrefix={prefix}&{fields}");
+    let mut signed = request.clone();
     match form % 3 {
         0 => {
             signed.add_parameter(&fields);

@@ -111,7 +111,8 @@ fn describe_request(request: &WireRequest) -> String {
 
 impl fmt::Display for ClientExchange {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (visit, response) = (&self.visit, &self.response);
+        let visit = &self.visit;
+        let response = &self.response;
         let protocol = if visit.http2 { " by HTTP/2" } else { "" };
         write!(out, "{} at node-{}{protocol}: ", visit.user.name(), visit.node)?;
         write!(out, "{}", describe_request(&self.request))?;
@@ -149,7 +150,8 @@ impl fmt::Display for RunHistory {
             let user = Some(self.world.identify(seen.host, &seen.request));
             let user = user.filter(|user| *user != User::Anonymous);
             let user = user.map(|user| format!(" as {}", user.name())).unwrap_or_default();
-            let (host, request) = (seen.host.name(), describe_request(&seen.request));
+            let host = seen.host.name();
+            let request = describe_request(&seen.request);
             lines.push((seen.at, format!("    {host}{user}: {request} -> {}", seen.status)));
         }
         lines.sort_by_key(|(at, _)| *at);

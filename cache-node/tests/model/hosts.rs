@@ -92,7 +92,8 @@ async fn serve_fault(
         Some(OriginFault::Answers(status)) => status,
         _ => NO_RESPONSE,
     };
-    let (host, at) = (MockHost::Broken, running.start.elapsed());
+    let host = MockHost::Broken;
+    let at = running.start.elapsed();
     let exchange = HostExchange { host, request, status, transferred: None, body_bytes: 0, at };
     running.events.lock().broken_origin_requests.push(exchange);
     if status == NO_RESPONSE {
@@ -124,7 +125,8 @@ async fn serve_connection(
     stream: TcpStream,
 ) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    let (world, mut stream) = (&running.world, BufReader::new(stream));
+    let world = &running.world;
+    let mut stream = BufReader::new(stream);
     loop {
         let request = read_request(&mut stream).await?;
         if host == MockHost::Broken {
@@ -137,9 +139,10 @@ async fn serve_connection(
             let mut events = running.events.lock();
             let answer = world.answer(events.state(), host, &request, events.hosts.len());
             let response = world.finish(&answer, &request);
-            let (status, at) = (response.status, running.start.elapsed());
+            let status = response.status;
+            let at = running.start.elapsed();
             let has_body = request.method == "GET" && status < 300 && response.body.len() > 1;
-            let transferred = answer.edition.filter(|_| has_body);
+            let transferred = if has_body { answer.edition } else { None };
             events.hosts.push(HostExchange {
                 host,
                 request: request.clone(),

@@ -26,7 +26,8 @@ fn build_purged_files() -> Scenario {
     let mut scenario = Scenario::empty(0, UpstreamKind::Web);
     scenario.readers = vec![User::ALL.to_vec()];
     for (target, name, soft) in [("/a{run}/disk", "disk", false), ("/b{run}/film", "film", true)] {
-        let (index, file) = (scenario.resources.len(), Resource::new(target, name, 0));
+        let index = scenario.resources.len();
+        let file = Resource::new(target, name, 0);
         scenario.resources.push(Resource {
             length: BULKY_BYTES,
             cache_control: "max-age=600",
@@ -69,7 +70,8 @@ pub(crate) async fn run_with_loans(cluster: &ModelCluster) {
             history = run_batch(cluster, vec![scenario.clone()]).await.remove(0);
         }
         if let Some(violation) = judge_history(&history).into_iter().next() {
-            let (seed, rule) = (scenario.seed, violation.rule);
+            let seed = scenario.seed;
+            let rule = violation.rule;
             panic!("seed {seed} fails with loans: {rule}\n  {}\n{history}", violation.detail);
         }
         let clients = history.events.clients.iter();

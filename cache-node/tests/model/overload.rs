@@ -120,8 +120,8 @@ impl OverloadWriter<'_> {
             "max-age=1, must-revalidate, stale-if-error=600",
             "max-age=600",
         ]);
-        let (stored, cold) =
-            (self.add_page("stored", caching, &[]), self.add_page("cold", caching, &[]));
+        let stored = self.add_page("stored", caching, &[]);
+        let cold = self.add_page("cold", caching, &[]);
         self.add_visit(Anonymous, stored);
         let download = Step::OpenStream(StreamKind::Download, self.rng.below(2));
         self.scenario.steps.extend([download, Step::Wait]);

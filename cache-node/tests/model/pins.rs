@@ -72,7 +72,8 @@ pub(crate) async fn pin_resource(cluster: &ModelCluster, world: &World, resource
 
 /// Runs the seeds with pins, and panics if any has a violation.
 pub(crate) async fn run_with_pins(cluster: &ModelCluster, seeds: &[u64]) {
-    let (mut pins, mut failed) = (0, Vec::new());
+    let mut pins = 0;
+    let mut failed = Vec::new();
     for batch in seeds.chunks(BATCH_SCENARIOS_MAX) {
         let scenarios = batch.iter().map(|seed| generate_with_pins(*seed)).collect();
         for mut history in run_batch(cluster, scenarios).await {
@@ -81,7 +82,8 @@ pub(crate) async fn run_with_pins(cluster: &ModelCluster, seeds: &[u64]) {
                 history = run_batch(cluster, vec![history.world.scenario.clone()]).await.remove(0);
             }
             let Some(violation) = judge_history(&history).into_iter().next() else { continue };
-            let (seed, rule) = (history.world.scenario.seed, violation.rule);
+            let seed = history.world.scenario.seed;
+            let rule = violation.rule;
             println!("seed {seed} fails with pins: {rule}\n  {}\n{history}", violation.detail);
             failed.push(seed);
         }

@@ -43,7 +43,8 @@ pub(crate) async fn purge_as_plugin(
         PurgeScope::Url(_) | PurgeScope::Site => return false,
     }
     request.headers.set("shoal-purge", if soft { "soft" } else { "hard" });
-    let (from, to) = (world.client_address(User::Site), cluster.edge(1));
+    let from = world.client_address(User::Site);
+    let to = cluster.edge(1);
     let dial =
         ConnectionParams { http2: soft, ..ConnectionParams::new(from, to, world.site_host()) };
     let response = send_request(&dial, &request, String::new()).await;

@@ -107,7 +107,9 @@ pub(crate) fn assert_only_loopback(site: &Value) {
 }
 
 pub(crate) async fn run_batch(cluster: &ModelCluster, scenarios: Vec<Scenario>) -> Vec<RunHistory> {
-    let (mut stages, mut hosts, mut sites) = (Vec::new(), Vec::new(), Vec::new());
+    let mut stages = Vec::new();
+    let mut hosts = Vec::new();
+    let mut sites = Vec::new();
     for (slot, scenario) in scenarios.into_iter().enumerate() {
         let (stage, tasks) = start_hosts(scenario, next_run()).await;
         write_secrets(cluster, &stage.world);
@@ -204,7 +206,8 @@ impl ScenarioRunner<'_> {
     }
 
     async fn open_stream(&self, kind: StreamKind, node: usize) {
-        let (edge, host) = (self.cluster.edge(node), self.running.world.site_host());
+        let edge = self.cluster.edge(node);
+        let host = self.running.world.site_host();
         for _ in 0..STREAM_ATTEMPTS_MAX {
             if let Some(connection) = open_stream(edge, &host, kind.path()).await {
                 return self.streams.lock().push((kind, self.running.start.elapsed(), connection));
@@ -213,8 +216,8 @@ impl ScenarioRunner<'_> {
     }
 
     fn end_streams(&self) {
-        let (until, open) =
-            (self.running.start.elapsed(), std::mem::take(&mut *self.streams.lock()));
+        let until = self.running.start.elapsed();
+        let open = std::mem::take(&mut *self.streams.lock());
         let ended = open.iter().map(|&(kind, since, _)| OpenStream { kind, since, until });
         self.running.events.lock().streams.extend(ended);
         self.running.end_streams.notify_waiters();
@@ -222,7 +225,8 @@ impl ScenarioRunner<'_> {
 
     async fn visit(&self, visit: &Visit) {
         let RunningWorld { world, events, start, .. } = self.running;
-        let (from, to) = (world.client_address(visit.user), self.cluster.edge(visit.node));
+        let from = world.client_address(visit.user);
+        let to = self.cluster.edge(visit.node);
         let dial = ConnectionParams {
             http2: visit.http2,
             ..ConnectionParams::new(from, to, world.site_host())
@@ -233,7 +237,8 @@ impl ScenarioRunner<'_> {
             let sent = start.elapsed();
             let signed = sign_request(world, &request, sent.as_micros());
             let response = decode_response(send_request(&dial, &signed, String::new()).await);
-            let (visit, done) = (visit.clone(), start.elapsed());
+            let visit = visit.clone();
+            let done = start.elapsed();
             next = compose_follow_up(world, &request, &response);
             let exchange = ClientExchange { visit, request, response, sent, done };
             record_exchange(world, &mut events.lock(), resolve_exchange(exchange.clone()));

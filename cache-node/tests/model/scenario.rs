@@ -311,7 +311,9 @@ pub(crate) struct Visit {
 
 impl Visit {
     pub(crate) fn plain(user: User, resource: usize, node: usize) -> Self {
-        let (range, condition, extras) = (None, None, Vec::new());
+        let range = None;
+        let condition = None;
+        let extras = Vec::new();
         Self { user, resource, node, http2: false, method: "GET", range, condition, extras }
     }
 }
@@ -446,7 +448,8 @@ impl fmt::Display for Scenario {
         )?;
         for index in self.visited_resources() {
             let it = &self.resources[index];
-            let (host, readers) = (it.host.name(), &self.readers[it.group]);
+            let host = it.host.name();
+            let readers = &self.readers[it.group];
             write!(out, "  #{index} {host} {} for {readers:?}, else {:?}: ", it.target, it.denial)?;
             write!(out, "{} bytes, {:?}, {:?}, ", it.length, it.cache_control, it.validator)?;
             writeln!(out, "{:?} {:?}", it.delivery, it.quirks)?;

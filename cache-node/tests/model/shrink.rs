@@ -9,7 +9,8 @@ pub(crate) fn list_smaller_scenarios(scenario: &Scenario) -> Vec<Scenario> {
 
 /// Returns copies of the scenario with consecutive steps removed, the shortest first.
 fn list_shorter(scenario: &Scenario) -> Vec<Scenario> {
-    let (steps, mut lists) = (&scenario.steps, Vec::new());
+    let steps = &scenario.steps;
+    let mut lists = Vec::new();
     for length in [2, 3, 5, 8].into_iter().filter(|length| *length < steps.len()) {
         lists.extend(steps.windows(length).step_by(length.div_ceil(4)).map(<[Step]>::to_vec));
     }

@@ -94,7 +94,8 @@ impl World {
         run: u32,
         addresses: [SocketAddr; MockHost::ALL.len()],
     ) -> Self {
-        let (targets, bodies) = (Vec::new(), Mutex::default());
+        let targets = Vec::new();
+        let bodies = Mutex::default();
         let mut world = Self { scenario, run, addresses, targets, bodies };
         let resolve = |(index, resource): (usize, &Resource)| {
             let target = world.fill_in(&resource.target);
@@ -132,7 +133,8 @@ impl World {
     pub(crate) fn fill_in(&self, text: &str) -> String {
         let mut text = text.replace("{run}", &self.run.to_string());
         for host in MockHost::ALL {
-            let (name, address) = (host.name(), self.address(host));
+            let name = host.name();
+            let address = self.address(host);
             text = text.replace(&format!("{{{name}:port}}"), &address.to_string());
             text = text.replace(&format!("{{{name}}}"), &address.ip().to_string());
         }
@@ -171,9 +173,11 @@ impl World {
         let Some(index) = self.find_resource(host, request) else {
             return self.answer_other_path(state, host, request, serial);
         };
-        let (resource, user) = (&self.scenario.resources[index], self.identify(host, request));
+        let resource = &self.scenario.resources[index];
+        let user = self.identify(host, request);
         let mut answer = self.answer_resource(state, index, request, serial);
-        let (headers, name) = (&mut answer.response.headers, user.name());
+        let headers = &mut answer.response.headers;
+        let name = user.name();
         if resource.has(Quirk::NamesUser) {
             headers.set("x-user", name);
             headers.set("x-amz-request-id", format!("{name}-{serial}"));
@@ -197,7 +201,8 @@ impl World {
         serial: usize,
     ) -> HostAnswer {
         let resource = &self.scenario.resources[index];
-        let (user, head) = (self.identify(resource.host, request), request.method == "HEAD");
+        let user = self.identify(resource.host, request);
+        let head = request.method == "HEAD";
         if let Delivery::Renamed(to) = resource.delivery {
             return redirect(307, self.targets[to].clone()).into();
         }
@@ -255,7 +260,8 @@ impl World {
         let path = request.path();
         let signed = request.parameter("signature") == Some(&self.store_signature());
         let download = path.strip_prefix(&format!("/downloads/{}/", self.run));
-        let stored = path.strip_prefix("/stored/").filter(|_| host == MockHost::Store && signed);
+        let stored =
+            if host == MockHost::Store && signed { path.strip_prefix("/stored/") } else { None };
         let edition = download.or(stored).and_then(Edition::from_path);
         if let Some(edition) = edition {
             let resource = &self.scenario.resources[edition.resource];
@@ -269,8 +275,10 @@ impl World {
             }
             // A client may request a download path itself, and then only a header names the digest.
             let unnamed = download.is_some() && !resource.has(Quirk::DockerDigest);
-            let state =
-                UpstreamState { trouble: state.trouble.filter(|_| !unnamed), ..state.clone() };
+            let state = UpstreamState {
+                trouble: if unnamed { None } else { state.trouble },
+                ..state.clone()
+            };
             let mut answer = self.deliver(&state, edition, request, serial);
             answer.response.headers.remove(&["x-linked-etag", "x-linked-size"]);
             if resource.has(Quirk::PrivateTarget) {
@@ -328,7 +336,8 @@ impl World {
     /// Applies a request's conditions and range as the host does.
     pub(crate) fn finish(&self, answer: &HostAnswer, request: &WireRequest) -> WireResponse {
         let resource = answer.edition.map(|edition| &self.scenario.resources[edition.resource]);
-        let (mut response, mut wanted) = (answer.response.clone(), request.headers.clone());
+        let mut response = answer.response.clone();
+        let mut wanted = request.headers.clone();
         let Some(resource) = resource else { return response };
         if resource.has(Quirk::RefusesRange) && wanted.has("range") {
             return WireResponse::new(400, "no range here\n");

@@ -67,7 +67,8 @@ impl ClonedMember {
 #[test]
 fn a_cloned_super_node_exits() {
     let _turn = turn();
-    let (folder, origin) = (tempfile::tempdir().unwrap(), VersionedOrigin::start());
+    let folder = tempfile::tempdir().unwrap();
+    let origin = VersionedOrigin::start();
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
     let mut second = ClonedMember::start(&cluster, "super-0");
     assert!(!second.process.wait(DEADLINE).success());
@@ -77,7 +78,8 @@ fn a_cloned_super_node_exits() {
 #[test]
 fn clones_are_refused_and_miss_no_purge() {
     let _turn = turn();
-    let (folder, origin) = (tempfile::tempdir().unwrap(), VersionedOrigin::start());
+    let folder = tempfile::tempdir().unwrap();
+    let origin = VersionedOrigin::start();
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
     let served = |edge: &str| parse_version(&Client::new(edge).get("/a").unwrap().body);
     assert_eq!(served(cluster.edge_url(0)), 0);
@@ -98,7 +100,8 @@ fn clones_are_refused_and_miss_no_purge() {
     until("the clone is admitted", DEADLINE, || clone.readiness().filter(|it| it.0 == 200));
     drop(paused);
     let version = origin.change();
-    let (token, url) = (cluster.data_dir().join("admin-token"), format!("{}/a", clone.edge));
+    let token = cluster.data_dir().join("admin-token");
+    let url = format!("{}/a", clone.edge);
     let purged = run(shoal(&["purge", &url, "--admin", &clone.admin, "--token-file"]).arg(token));
     assert_eq!(purged.code, Some(0), "{}", purged.errors);
     assert_eq!([served(cluster.edge_url(0)), served(&clone.edge)], [version; 2]);
@@ -107,7 +110,8 @@ fn clones_are_refused_and_miss_no_purge() {
 #[test]
 fn unresponsive_super_nodes_are_logged_once() {
     let _turn = turn();
-    let (folder, origin) = (tempfile::tempdir().unwrap(), VersionedOrigin::start());
+    let folder = tempfile::tempdir().unwrap();
+    let origin = VersionedOrigin::start();
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(3, 1).start();
     let supers = ["super-0", "super-1", "super-2"];
     await_session(&cluster);
@@ -143,7 +147,8 @@ fn unresponsive_super_nodes_are_logged_once() {
 #[test]
 fn a_node_logs_once_that_it_reaches_no_super_node() {
     let _turn = turn();
-    let (folder, origin) = (tempfile::tempdir().unwrap(), VersionedOrigin::start());
+    let folder = tempfile::tempdir().unwrap();
+    let origin = VersionedOrigin::start();
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
     await_session(&cluster);
     let before = read_log(&cluster, "node-0").len();
@@ -159,12 +164,14 @@ fn a_node_logs_once_that_it_reaches_no_super_node() {
 #[expect(clippy::disallowed_methods, reason = "the test checks a deadline")]
 fn commands_explain_that_no_super_node_runs() {
     let _turn = turn();
-    let (folder, origin) = (tempfile::tempdir().unwrap(), VersionedOrigin::start());
+    let folder = tempfile::tempdir().unwrap();
+    let origin = VersionedOrigin::start();
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
     let sites = cluster.member_data("node-0").join("sites.json");
     until("the sites are stored", DEADLINE, || sites.exists().then_some(()));
     cluster.kill("super-0");
-    let (admin, token) = (cluster.admin_url("node-0"), cluster.data_dir().join("admin-token"));
+    let admin = cluster.admin_url("node-0");
+    let token = cluster.data_dir().join("admin-token");
     let assert_fails = |words: &[&str], expected: &str| {
         let finished = run(shoal(words).args(["--admin", admin, "--token-file"]).arg(&token));
         let text = format!("{}{}", finished.output, finished.errors);
@@ -183,7 +190,8 @@ fn commands_explain_that_no_super_node_runs() {
 #[test]
 fn replace_lost_tier_works_once() {
     let _turn = turn();
-    let (folder, origin) = (tempfile::tempdir().unwrap(), VersionedOrigin::start());
+    let folder = tempfile::tempdir().unwrap();
+    let origin = VersionedOrigin::start();
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
     let found_with = |line: &str| {
         let file = cluster.config_file("super-0");
@@ -213,7 +221,8 @@ fn replace_lost_tier_works_once() {
 #[test]
 fn a_node_without_a_stored_tier_id_joins_only_its_previous_tier() {
     let _turn = turn();
-    let (folder, origin) = (tempfile::tempdir().unwrap(), VersionedOrigin::start());
+    let folder = tempfile::tempdir().unwrap();
+    let origin = VersionedOrigin::start();
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
     let data = cluster.member_data("node-0");
     until("the sites are stored", DEADLINE, || data.join("sites.json").exists().then_some(()));
@@ -229,6 +238,7 @@ fn a_node_without_a_stored_tier_id_joins_only_its_previous_tier() {
     fs::remove_file(data.join("tier")).unwrap();
     cluster.kill("super-0");
     fs::remove_dir_all(cluster.member_data("super-0")).unwrap();
-    let (_another, stranger) = (cluster.launch("super-0"), cluster.launch("node-0"));
+    let _another = cluster.launch("super-0");
+    let stranger = cluster.launch("node-0");
     await_line("belongs to another tier", || stranger.log());
 }

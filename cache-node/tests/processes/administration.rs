@@ -65,7 +65,8 @@ fn site_set_accepts_plain_values_and_checks_origins() {
     assert!(cluster.up().log().contains(&warning), "{}", cluster.up().log());
 
     let origin = VersionedOrigin::start();
-    let (open, closed) = (format!("origin={}", origin.url()), format!("origin={closed}"));
+    let open = format!("origin={}", origin.url());
+    let closed = format!("origin={closed}");
     let set = |keys: &[&str]| run_ok(&cluster, "node-0", &[&["site", "set"], keys].concat()).errors;
     assert_eq!(set(&["docs", "hosts=a.test", &open]), "");
     let site = cluster.call("node-0", "GET", "/v1/sites/docs", &json!({}));
@@ -101,7 +102,8 @@ fn a_lost_super_node_is_replaced_and_a_lost_quorum_is_reported() {
     let cluster = setup.members(3, 1).start();
     cluster.kill("super-2");
     // A new server under a new name takes the ports of the lost one.
-    let (config, data) = (cluster.config_file("super-2"), folder.path().join("super-3"));
+    let config = cluster.config_file("super-2");
+    let data = folder.path().join("super-3");
     let mut new = shoal(&["node", "--name", "super-3", "--config", config.to_str().unwrap()]);
     let new = Process::start(new.arg("--data-dir").arg(data), &folder.path().join("new.log"));
     until("the new super-node votes", SETTLE_DEADLINE, || {

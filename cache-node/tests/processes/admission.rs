@@ -33,7 +33,8 @@ fn respond(request: &ScriptedRequest, out: &mut TcpStream) -> std::io::Result<Af
 #[test]
 fn urls_from_shoal_sign_share_one_object_on_all_nodes() {
     let _turn = turn();
-    let (folder, secrets) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let folder = tempfile::tempdir().unwrap();
+    let secrets = tempfile::tempdir().unwrap();
     let key = secrets.path().join("key-1");
     std::fs::write(&key, "MDEyMzQ1Njc4OWFiY2RlZg==\n").unwrap();
     let origin = ScriptedOrigin::start(respond);
@@ -84,7 +85,8 @@ fn exhaust_misses(site: &Site, client: usize, target: impl Fn(usize) -> String) 
 
 #[test]
 fn only_requests_that_need_the_origin_count_as_misses() {
-    let (cluster, origin) = (share_cluster(3), ScriptedOrigin::start(respond));
+    let cluster = share_cluster(3);
+    let origin = ScriptedOrigin::start(respond);
     let mut settings = json!({
         "client_limits": { "misses_per_s": 1, "burst_s": 1 },
         "forwarded": { "trust": ["127.0.0.0/8"], "address_header": "x-forwarded-for" },

@@ -95,10 +95,12 @@ fn ranges_with_if_match_are_validated_also_after_a_change() {
 #[test]
 fn a_lazy_pull_gets_the_end_of_a_layer_and_its_fill_goes_on() {
     const LENGTH: usize = 7_000_000;
-    let (layer, gate) = (generate_bytes(1, LENGTH), OriginGate::default());
+    let layer = generate_bytes(1, LENGTH);
+    let gate = OriginGate::default();
     let digits: Vec<_> = Sha256::digest(&layer).iter().map(|byte| format!("{byte:02x}")).collect();
     let path = format!("/v2/app/blobs/sha256:{}", digits.concat());
-    let (content, held) = (layer.clone(), gate.clone());
+    let content = layer.clone();
+    let held = gate.clone();
     let origin = ScriptedOrigin::start(move |request, out| {
         if request.range.is_some() {
             return send_range(request, out, FRESH, &content);
@@ -149,7 +151,8 @@ fn viewers_share_the_parts_of_a_growing_segment() {
             (!part.head.header("cache-status").contains("pass")).then_some(())
         });
     }
-    let (live, mut rest) = ([("range", "bytes=2-999999999999")], Vec::new());
+    let live = [("range", "bytes=2-999999999999")];
+    let mut rest = Vec::new();
     let head = site.edge(1).stream("GET", "/a.m4s", &live, &mut |bytes| {
         gate.open();
         rest.extend_from_slice(bytes);
@@ -233,7 +236,8 @@ fn azures_304_does_not_turn_a_blob_into_an_error() {
     let cluster = share_cluster(1);
     for access in ["shared", "origin"] {
         let keys = json!({ "access": access, "rights": { "remember_s": 0 } });
-        let (site, path) = (cluster.add_site_with(origin.url(), keys), format!("/{access}"));
+        let site = cluster.add_site_with(origin.url(), keys);
+        let path = format!("/{access}");
         until("a validation", DEADLINE, || {
             let head = site.edge(0).get(&path).unwrap().head;
             assert_eq!(
@@ -285,7 +289,8 @@ fn a_user_gets_a_range_of_its_own_page_beside_a_guests_copy() {
     });
     let cluster = share_cluster(3);
     for page in 0..6 {
-        let (site, path) = (cluster.add_site(origin.url()), format!("/{page}"));
+        let site = cluster.add_site(origin.url());
+        let path = format!("/{page}");
         let mut guest = site.edge(0);
         std::thread::scope(|scope| {
             scope.spawn(|| guest.get(&path).unwrap());

@@ -29,7 +29,8 @@ fn find_user(request: &ScriptedRequest) -> &str {
 /// Starts an origin whose body names the user. The first segment of the path selects the response.
 fn start_origin() -> ScriptedOrigin {
     ScriptedOrigin::start(|request, out| {
-        let (user, kind) = (find_user(request), request.target.split('/').nth(1).unwrap());
+        let user = find_user(request);
+        let kind = request.target.split('/').nth(1).unwrap();
         let is_conditional = request.head.contains("if-none-match");
         let (status, line) = match kind {
             "members" if user == "guest" => (401, ""),
@@ -83,7 +84,8 @@ fn change_site(cluster: &Cluster, site: &Site, setting: &str) {
 
 #[test]
 fn a_sites_lifetime_shares_what_guests_get() {
-    let (cluster, origin) = (share_cluster(2), start_origin());
+    let cluster = share_cluster(2);
+    let origin = start_origin();
     let path = json!([{ "prefix": "/static/", "ttl": { "forced_s": 600 } }]);
     let site =
         cluster.add_site_with(origin.url(), json!({ "ttl": { "default_s": 600 }, "path": path }));
@@ -112,7 +114,8 @@ fn a_sites_lifetime_shares_what_guests_get() {
 
 #[test]
 fn a_guests_page_does_not_replace_the_download_of_a_client_with_a_login() {
-    let (cluster, origin) = (share_cluster(2), start_origin());
+    let cluster = share_cluster(2);
+    let origin = start_origin();
     let site = cluster.add_site_with(origin.url(), json!({ "ttl": { "default_s": 600 } }));
     for name in ["authorization", "private-token"] {
         let target = format!("/{name}");
@@ -128,7 +131,8 @@ fn a_guests_page_does_not_replace_the_download_of_a_client_with_a_login() {
 fn a_guests_file_of_the_same_length_does_not_replace_a_members() {
     let cluster = share_cluster(2);
     let origin = ScriptedOrigin::start(|request, out| {
-        let (user, length) = (find_user(request), 2 << 20);
+        let user = find_user(request);
+        let length = 2 << 20;
         write!(out, "HTTP/1.1 200 X\r\nETag: \"{user}\"\r\nContent-Length: {length}\r\n\r\n")?;
         out.write_all(user[..1].repeat(length).as_bytes())?;
         Ok(AfterReply::Keep)
@@ -212,7 +216,8 @@ fn an_ntlm_handshake_passes_and_opens_one_response() {
     // After its challenge, a connection accepts every request.
     let challenged = Mutex::new(HashSet::new());
     let origin = ScriptedOrigin::start(move |request, out| {
-        let (peer, mut challenged) = (out.peer_addr()?, challenged.lock().unwrap());
+        let peer = out.peer_addr()?;
+        let mut challenged = challenged.lock().unwrap();
         let head = if find_user(request) == "ntlm hello" {
             challenged.insert(peer);
             "401 X\r\nWWW-Authenticate: NTLM TlRMTVNTUAACAAAA"
@@ -224,7 +229,8 @@ fn an_ntlm_handshake_passes_and_opens_one_response() {
         write!(out, "HTTP/1.1 {head}\r\nContent-Length: 2\r\n\r\nok")?;
         Ok(AfterReply::Keep)
     });
-    let (hello, proof) = ([("authorization", "NTLM hello")], [("authorization", "NTLM proof")]);
+    let hello = [("authorization", "NTLM hello")];
+    let proof = [("authorization", "NTLM proof")];
     for bypass in [false, true] {
         let site = cluster.add_site_with(origin.url(), json!({ "bypass": bypass }));
         let mut client = site.edge(0);
@@ -268,7 +274,8 @@ fn a_rate_limit_for_guests_does_not_stop_members() {
 
 #[test]
 fn a_remembered_permission_keeps_what_the_origin_tells_other_caches() {
-    let (cluster, origin) = (share_cluster(2), start_origin());
+    let cluster = share_cluster(2);
+    let origin = start_origin();
     let keys = json!({ "access": "origin", "ttl": { "forced_s": 600 } });
     let site = cluster.add_site_with(origin.url(), keys);
     until_hit(&site, 0, "/targeted", ANN);
@@ -278,7 +285,8 @@ fn a_remembered_permission_keeps_what_the_origin_tells_other_caches() {
 
 #[test]
 fn the_lifetime_behind_a_members_redirect_shares_nothing() {
-    let (cluster, origin) = (share_cluster(2), start_origin());
+    let cluster = share_cluster(2);
+    let origin = start_origin();
     let host = origin.url().split([':', '/']).nth(3).unwrap().to_owned();
     let site = cluster.add_site_with(origin.url(), json!({ "follow": [host] }));
     for node in [0, 1] {
@@ -289,7 +297,8 @@ fn the_lifetime_behind_a_members_redirect_shares_nothing() {
 
 #[test]
 fn a_purge_covers_the_default_port_of_the_other_scheme() {
-    let (cluster, origin) = (share_cluster(2), start_origin());
+    let cluster = share_cluster(2);
+    let origin = start_origin();
     let site = cluster.add_site_with(origin.url(), json!({ "host_header": "client" }));
     let host = format!("{}.test:443", site.name());
     let mut client = Client::for_host(cluster.edge_url(0), &host);
@@ -303,12 +312,14 @@ fn a_purge_covers_the_default_port_of_the_other_scheme() {
 
 #[test]
 fn clients_with_cookies_share_the_parts_of_a_large_file() {
-    let (cluster, film) = (share_cluster(2), generate_bytes(1, FILM_BYTES));
+    let cluster = share_cluster(2);
+    let film = generate_bytes(1, FILM_BYTES);
     let content = film.clone();
     let origin = ScriptedOrigin::start(move |request, out| {
         let (first, last) = request.range.unwrap();
         let last = last.min(FILM_BYTES - 1);
-        let (range, length) = (format!("{first}-{last}/{FILM_BYTES}"), last + 1 - first);
+        let range = format!("{first}-{last}/{FILM_BYTES}");
+        let length = last + 1 - first;
         write!(out, "HTTP/1.1 206 X\r\nETag: \"1\"\r\nContent-Range: bytes {range}\r\n")?;
         write!(out, "Content-Length: {length}\r\n\r\n")?;
         out.write_all(&content[first..=last])?;
@@ -316,7 +327,8 @@ fn clients_with_cookies_share_the_parts_of_a_large_file() {
     });
     let site = cluster.add_site_with(origin.url(), json!({ "ttl": { "default_s": 600 } }));
     let read = |node: usize, mebibytes: std::ops::Range<usize>| {
-        let (start, end) = (mebibytes.start << 20, mebibytes.end << 20);
+        let start = mebibytes.start << 20;
+        let end = mebibytes.end << 20;
         let range = format!("bytes={start}-{}", end - 1);
         let reply = site.edge(node).request("GET", "/film", &[ANN[0], ("range", &range)]).unwrap();
         assert!(reply.body == film[start..end], "{range}");
@@ -332,7 +344,8 @@ fn clients_with_cookies_share_the_parts_of_a_large_file() {
 
 #[test]
 fn a_changed_site_applies_to_what_all_nodes_have_stored() {
-    let (cluster, origin) = (share_cluster(2), start_origin());
+    let cluster = share_cluster(2);
+    let origin = start_origin();
     let site = cluster.add_site_with(origin.url(), json!({ "key": { "headers": ["x-user"] } }));
     assert_eq!(until_hit(&site, 0, "/public", &[("x-user", "7")]), "7");
     assert_eq!(get(&site, 0, "/file", &[]).1, "guest");
@@ -357,7 +370,8 @@ fn a_changed_site_applies_to_what_all_nodes_have_stored() {
 
 #[test]
 fn a_304_with_a_lifetime_makes_the_copy_fresh() {
-    let (cluster, origin) = (share_cluster(2), start_origin());
+    let cluster = share_cluster(2);
+    let origin = start_origin();
     let site = cluster.add_site_with(origin.url(), json!({}));
     assert_eq!(until_hit(&site, 0, "/dated", &[]), "guest");
     // The node publishes the renewed copy after its response, and no call shows when the index has
@@ -377,7 +391,8 @@ fn a_304_with_a_lifetime_makes_the_copy_fresh() {
 
 #[test]
 fn a_guests_response_with_a_cookie_is_neither_remembered_nor_public() {
-    let (cluster, origin) = (share_cluster(2), start_origin());
+    let cluster = share_cluster(2);
+    let origin = start_origin();
     let keys = json!({
         "access": "origin",
         "rights": { "unreachable": "public" },
@@ -397,7 +412,8 @@ fn a_guests_response_with_a_cookie_is_neither_remembered_nor_public() {
 
 #[test]
 fn a_guests_404_does_not_hide_a_package_from_a_token() {
-    let (cluster, origin) = (share_cluster(2), start_origin());
+    let cluster = share_cluster(2);
+    let origin = start_origin();
     let site = cluster.add_site_with(origin.url(), json!({ "ttl": { "min_s": 600 } }));
     assert_eq!(until_hit(&site, 0, "/hidden/a", &[]), "guest");
     for node in [0, 1] {
@@ -407,7 +423,8 @@ fn a_guests_404_does_not_hide_a_package_from_a_token() {
 
 #[test]
 fn a_member_is_served_if_the_origin_drops_guests() {
-    let (cluster, origin) = (share_cluster(2), start_origin());
+    let cluster = share_cluster(2);
+    let origin = start_origin();
     let site = cluster.add_site_with(origin.url(), json!({ "ttl": { "forced_s": 600 } }));
     for _ in 0..2 {
         assert_eq!(get(&site, 0, "/dropped/a", ANN), (200, "session=ann".into()));
@@ -417,7 +434,8 @@ fn a_member_is_served_if_the_origin_drops_guests() {
 
 #[test]
 fn the_headers_of_a_members_304_stay_out_of_the_shared_copy() {
-    let (cluster, origin) = (share_cluster(2), start_origin());
+    let cluster = share_cluster(2);
+    let origin = start_origin();
     let site = cluster.add_site_with(origin.url(), json!({}));
     until_hit(&site, 0, "/greeting/a", &[]);
     until("the member has validated the copy", DEADLINE, || {
@@ -429,7 +447,8 @@ fn the_headers_of_a_members_304_stay_out_of_the_shared_copy() {
 
 #[test]
 fn a_forced_lifetime_does_not_make_private_content_fresh_for_other_caches() {
-    let (cluster, origin) = (share_cluster(2), start_origin());
+    let cluster = share_cluster(2);
+    let origin = start_origin();
     let site = cluster
         .add_site_with(origin.url(), json!({ "access": "origin", "ttl": { "forced_s": 30 } }));
     until_hit(&site, 0, "/expired/a", ANN);
@@ -439,7 +458,8 @@ fn a_forced_lifetime_does_not_make_private_content_fresh_for_other_caches() {
 
 #[test]
 fn a_hub_tells_other_caches_all_that_its_key_contains() {
-    let (cluster, origin) = (share_cluster(2), start_origin());
+    let cluster = share_cluster(2);
+    let origin = start_origin();
     let key = json!({ "cookies": ["session"], "headers": ["x-tenant"] });
     let keys = json!({ "model_hub": true, "key": key, "ttl": { "min_s": 600 } });
     let site = cluster.add_site_with(origin.url(), keys);

@@ -188,11 +188,13 @@ impl ResumeReply {
             return out.read_exact(&mut [0]).map(|()| AfterReply::Close);
         }
         let ranged = !matches!(self, Self::FromTheStart | Self::OtherVersion);
-        let Some((from, last)) = request.range.filter(|_| ranged) else {
+        let honoured_range = if ranged { request.range } else { None };
+        let Some((from, last)) = honoured_range else {
             return write_full_response(out, version, LENGTH);
         };
         let back = if self == Self::WrongOffset { CHUNK } else { 0 };
-        let (from, end) = (from - back, last.min(LENGTH - 1) + 1 - back);
+        let from = from - back;
+        let end = last.min(LENGTH - 1) + 1 - back;
         let range = format!("content-range: bytes {from}-{}/{LENGTH}\r\n\r\n", end - 1);
         let answer = head("206 Partial Content", version, end - from) + &range;
         out.write_all(answer.as_bytes())?;

@@ -61,7 +61,8 @@ impl Bucket {
             write!(out, "HTTP/1.1 {status} No\r\nContent-Length: 0\r\n\r\n")?;
             return Ok(AfterReply::Keep);
         }
-        let (write, total) = (self.writes.load(Relaxed), self.content.len());
+        let write = self.writes.load(Relaxed);
+        let total = self.content.len();
         let version = format!(
             "ETag: {TAG}\r\nx-amz-version-id: v{write}\r\n\
              Last-Modified: Tue, 01 Dec 2026 10:0{write}:00 GMT"

@@ -34,7 +34,8 @@ struct BudgetCluster {
 }
 
 fn respond(target: &str, state: &OriginState, out: &mut TcpStream) -> std::io::Result<AfterReply> {
-    let (mut status, mut length) = ("200 OK\r\nCache-Control: max-age=600", 2);
+    let mut status = "200 OK\r\nCache-Control: max-age=600";
+    let mut length = 2;
     match target.split('/').nth(1).unwrap() {
         "events" => {
             out.write_all(b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\n\r\n:\n\n")?;
@@ -166,8 +167,10 @@ fn a_request_that_cannot_wait_gets_a_stale_copy_or_503_and_an_abandoned_one_is_d
     assert_eq!(lab.get(0, "/stale").head.status, 200);
     let _held = lab.occupy("/held");
     let metric = |name| lab.cluster.metric("node-0", name);
-    let (fills, waits) = ("shoal_fills_total", "shoal_origin_budget_wait_seconds_count");
-    let (fills_before, waits_before) = (metric(fills), metric(waits));
+    let fills = "shoal_fills_total";
+    let waits = "shoal_origin_budget_wait_seconds_count";
+    let fills_before = metric(fills);
+    let waits_before = metric(waits);
     let leaving = lab.open("/abandoned");
     until("the fill", DEADLINE, || (metric(fills) > fills_before).then_some(()));
     drop(leaving);
@@ -191,7 +194,8 @@ fn a_prefetch_waits_for_the_budget_longer_than_one_request_may() {
     let _held = lab.occupy("/held");
     lab.set(&["budget={ concurrent_requests = 1, wait_ms = 1100 }", "first_byte_timeout_ms=8000"]);
     let count_waits = || lab.cluster.metric("node-0", "shoal_origin_budget_wait_seconds_count");
-    let (waits, url) = (count_waits(), lab.site.url("/prefetched"));
+    let waits = count_waits();
+    let url = lab.site.url("/prefetched");
     let begun = lab.cluster.call("node-0", "POST", "/v1/prefetch", &json!({ "urls": [url] }));
     until("the end of its first wait", DEADLINE, || (count_waits() > waits).then_some(()));
     assert!(lab.origin.requests_for("/prefetched").is_empty());

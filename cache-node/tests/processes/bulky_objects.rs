@@ -32,10 +32,11 @@ impl BulkyFixture {
     }
 
     fn with_headers(seconds: u64, etag_prefix: &'static str) -> Self {
-        let (folder, body) =
-            (tempfile::tempdir().unwrap(), Arc::new(generate_bytes(1, BULKY_BYTES)));
+        let folder = tempfile::tempdir().unwrap();
+        let body = Arc::new(generate_bytes(1, BULKY_BYTES));
         let is_replaced = Arc::<AtomicBool>::default();
-        let (whole, replaced) = (body.clone(), is_replaced.clone());
+        let whole = body.clone();
+        let replaced = is_replaced.clone();
         let is_failing = Arc::<AtomicBool>::default();
         let failing = is_failing.clone();
         let origin = ScriptedOrigin::start(move |request, out| {
@@ -93,7 +94,8 @@ impl BulkyFixture {
 
     /// Downloads and checks [`BULKY`]. The client pauses for `meanwhile` after the first bytes.
     fn download(&self, node: usize, meanwhile: impl FnOnce()) {
-        let (mut received, mut meanwhile) = (Vec::new(), Some(meanwhile));
+        let mut received = Vec::new();
+        let mut meanwhile = Some(meanwhile);
         let mut receive = |piece: &[u8]| {
             received.extend_from_slice(piece);
             if let Some(meanwhile) = meanwhile.take() {
@@ -108,7 +110,8 @@ impl BulkyFixture {
 
 #[test]
 fn a_bulky_object_is_stored_only_where_it_is_popular() {
-    let (_turn, fixture) = (wide_turn(), BulkyFixture::start());
+    let _turn = wide_turn();
+    let fixture = BulkyFixture::start();
     let requests = fixture.origin.requests();
     for is_stored in [false, false, true] {
         fixture.download(1, || {});
@@ -120,7 +123,8 @@ fn a_bulky_object_is_stored_only_where_it_is_popular() {
 
 #[test]
 fn a_crowd_stores_a_bulky_object_instead_of_overloading_its_holder() {
-    let (_turn, fixture) = (wide_turn(), BulkyFixture::start());
+    let _turn = wide_turn();
+    let fixture = BulkyFixture::start();
     let requests = fixture.origin.requests();
     let add_fourth_reader = || {
         assert!(!fixture.stores_bulky(1) && !fixture.stores_bulky(2));
@@ -133,7 +137,8 @@ fn a_crowd_stores_a_bulky_object_instead_of_overloading_its_holder() {
 
 #[test]
 fn a_download_outlives_the_holder_of_a_bulky_object() {
-    let (_turn, fixture) = (wide_turn(), BulkyFixture::start());
+    let _turn = wide_turn();
+    let fixture = BulkyFixture::start();
     let requests = fixture.origin.requests();
     fixture.download(1, || fixture.cluster.kill("node-0"));
     assert_eq!(fixture.origin.requests(), requests + 1);
@@ -141,7 +146,8 @@ fn a_download_outlives_the_holder_of_a_bulky_object() {
 
 #[test]
 fn a_stopping_holder_cuts_no_download_of_a_replaced_object() {
-    let (_turn, fixture) = (wide_turn(), BulkyFixture::start());
+    let _turn = wide_turn();
+    let fixture = BulkyFixture::start();
     std::thread::scope(|scope| {
         fixture.download(1, || {
             fixture.is_replaced.store(true, Ordering::Relaxed);
@@ -153,7 +159,8 @@ fn a_stopping_holder_cuts_no_download_of_a_replaced_object() {
 
 #[test]
 fn a_purge_covers_a_lent_object_and_cuts_no_download() {
-    let (_turn, fixture) = (wide_turn(), BulkyFixture::start());
+    let _turn = wide_turn();
+    let fixture = BulkyFixture::start();
     let requests = fixture.origin.requests();
     fixture.download(1, || {
         let purged = fixture.cluster.control("node-0", &["purge", "--site", "default", "--yes"]);
@@ -166,7 +173,8 @@ fn a_purge_covers_a_lent_object_and_cuts_no_download() {
 
 #[test]
 fn a_recall_cuts_no_download_of_a_replaced_object() {
-    let (_turn, fixture) = (wide_turn(), BulkyFixture::start());
+    let _turn = wide_turn();
+    let fixture = BulkyFixture::start();
     let recall_and_replace = || {
         fixture.download(2, || {});
         fixture.is_replaced.store(true, Ordering::Relaxed);
@@ -179,7 +187,8 @@ fn a_recall_cuts_no_download_of_a_replaced_object() {
 #[test]
 fn a_reader_of_a_bulky_object_validates_the_holders_stale_copy() {
     const LIFETIME_S: u64 = 20;
-    let (_turn, fixture) = (wide_turn(), BulkyFixture::with_headers(LIFETIME_S, "W/"));
+    let _turn = wide_turn();
+    let fixture = BulkyFixture::with_headers(LIFETIME_S, "W/");
     let assert_status = |wanted: &str| {
         let reply = fixture.cluster.edge(1).get(BULKY).unwrap();
         let status = reply.head.header("cache-status");
@@ -192,7 +201,8 @@ fn a_reader_of_a_bulky_object_validates_the_holders_stale_copy() {
 
 #[test]
 fn any_node_uses_the_holders_copy_after_a_soft_purge() {
-    let (_turn, fixture) = (wide_turn(), BulkyFixture::start());
+    let _turn = wide_turn();
+    let fixture = BulkyFixture::start();
     fixture.purge_softly();
     for (node, is_failing, wanted) in [(1, true, "hit"), (2, false, "fwd-status=304")] {
         fixture.is_failing.store(is_failing, Ordering::Relaxed);
@@ -206,10 +216,12 @@ fn any_node_uses_the_holders_copy_after_a_soft_purge() {
 
 #[test]
 fn a_lent_object_answers_requests_that_start_no_download() {
-    let (_turn, fixture) = (wide_turn(), BulkyFixture::start());
+    let _turn = wide_turn();
+    let fixture = BulkyFixture::start();
     let requests = fixture.origin.requests();
     fixture.download(1, || {});
-    let (mut edge, only_cached) = (fixture.cluster.edge(1), [("cache-control", "only-if-cached")]);
+    let mut edge = fixture.cluster.edge(1);
+    let only_cached = [("cache-control", "only-if-cached")];
     assert!(edge.request("GET", BULKY, &only_cached).unwrap().body == *fixture.body);
     let head = edge.request("HEAD", BULKY, &[]).unwrap().head;
     assert_eq!(head.header("content-length"), BULKY_BYTES.to_string());
@@ -222,7 +234,8 @@ fn a_lent_object_answers_requests_that_start_no_download() {
 
 #[test]
 fn a_response_begins_only_if_its_missing_chunks_have_a_source() {
-    let (_turn, fixture) = (wide_turn(), BulkyFixture::start());
+    let _turn = wide_turn();
+    let fixture = BulkyFixture::start();
     fixture.purge_softly();
     assert!(fixture.read_start(1).contains("fwd-status=304"));
     fixture.cluster.kill("node-0");
@@ -235,7 +248,8 @@ fn a_response_begins_only_if_its_missing_chunks_have_a_source() {
 
 #[test]
 fn a_new_version_replaces_incomplete_copies_with_one_fill() {
-    let (_turn, fixture) = (wide_turn(), BulkyFixture::start());
+    let _turn = wide_turn();
+    let fixture = BulkyFixture::start();
     for node in [1, 2] {
         fixture.read_start(node);
     }
@@ -253,7 +267,8 @@ fn a_new_version_replaces_incomplete_copies_with_one_fill() {
 
 #[test]
 fn readers_use_a_copy_with_a_weak_validator_after_a_soft_purge() {
-    let (_turn, fixture) = (wide_turn(), BulkyFixture::with_headers(3600, "W/"));
+    let _turn = wide_turn();
+    let fixture = BulkyFixture::with_headers(3600, "W/");
     for node in [1, 2] {
         fixture.download(node, || {});
     }

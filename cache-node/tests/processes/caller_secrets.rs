@@ -40,14 +40,16 @@ fn had_login(origin: &ScriptedOrigin, target: &str) -> Option<bool> {
 
 #[test]
 fn a_login_reaches_only_the_upstream_that_the_caller_named() {
-    let (cluster, mut login) = (share_cluster(1), tempfile::NamedTempFile::new().unwrap());
+    let cluster = share_cluster(1);
+    let mut login = tempfile::NamedTempFile::new().unwrap();
     write!(login, "user:password").unwrap();
     let with_login = |arguments: &[&str]| {
         let flags = ["--login-file", login.path().to_str().unwrap()];
         run_command(&cluster, &[arguments, &flags].concat())
     };
     for command in ["prefetch", "pin"] {
-        let (origin, shop) = (start_origin(&["/a", "/shop/b", "/blog/c"]), start_origin(&[]));
+        let origin = start_origin(&["/a", "/shop/b", "/blog/c"]);
+        let shop = start_origin(&[]);
         let path = json!([
             { "prefix": "/shop/", "origin": shop.url() },
             { "prefix": "/blog/", "origin_host": "blog.test" },
@@ -66,7 +68,8 @@ fn a_login_reaches_only_the_upstream_that_the_caller_named() {
 
 #[test]
 fn a_login_does_not_follow_a_redirect_to_the_route_of_a_link_host() {
-    let (cluster, mut login) = (share_cluster(1), tempfile::NamedTempFile::new().unwrap());
+    let cluster = share_cluster(1);
+    let mut login = tempfile::NamedTempFile::new().unwrap();
     write!(login, "user:password").unwrap();
     let files = start_origin(&[]);
     let host = files.url().trim_start_matches("http://");
@@ -80,7 +83,8 @@ fn a_login_does_not_follow_a_redirect_to_the_route_of_a_link_host() {
 
 #[test]
 fn pins_and_prefetches_show_no_tokens() {
-    let (cluster, origin) = (share_cluster(1), start_origin(&["/a?token=hush"]));
+    let cluster = share_cluster(1);
+    let origin = start_origin(&["/a?token=hush"]);
     let keys = json!({ "access": "origin", "rights": { "credential_parameters": ["md5"] } });
     let site = cluster.add_site_with(origin.url(), keys);
     let url = |path: &str| format!("http://{}.test{path}", site.name());

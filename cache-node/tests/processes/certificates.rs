@@ -93,7 +93,8 @@ fn a_certificate_that_expired_is_explained_and_replaced_without_a_restart() {
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
     cluster.stop_member("node-0");
     cluster.stop_member("super-0");
-    let (authority, now) = (TestIssuer::new(), SystemTime::now());
+    let authority = TestIssuer::new();
+    let now = SystemTime::now();
     authority.issue(&cluster, "super-0", now + HOUR);
     let yesterday = now - 24 * HOUR;
     authority.issue(&cluster, "node-0", yesterday);

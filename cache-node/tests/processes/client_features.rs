@@ -161,7 +161,9 @@ fn get_writes_the_response_like_curl() {
 fn up_applies_a_new_origin_to_existing_data_unless_the_site_was_edited() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
-    let (one, two, three) = (origin("one"), origin("two"), origin("three"));
+    let one = origin("one");
+    let two = origin("two");
+    let three = origin("three");
     let start = |origin: &str| ClusterSetup::new(folder.path(), origin).members(1, 1).start();
     let log = || std::fs::read_to_string(folder.path().join("up.log")).unwrap();
     let cluster = start(one.url());

@@ -45,8 +45,11 @@ fn request(port: u16, host: &str, trusted: &CertificateDer<'static>) -> io::Resu
 #[test]
 fn certificates_are_added_while_running_and_proxied_clients_are_logged() {
     let _turn = turn();
-    let (folder, origin, port) = (tempfile::tempdir().unwrap(), Origin::start(&[]), free_port());
-    let (certificates, log) = (folder.path().join("tls"), folder.path().join("access.log"));
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
+    let port = free_port();
+    let certificates = folder.path().join("tls");
+    let log = folder.path().join("access.log");
     fs::create_dir(&certificates).unwrap();
     let shop = write_certificate(&certificates, "shop.test");
     fs::write(certificates.join("broken.key"), "hunter2").unwrap();

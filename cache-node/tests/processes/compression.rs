@@ -70,7 +70,8 @@ fn read_compressed(client: &mut Client, target: &str, version: usize, coding: &s
 #[test]
 fn cluster_compresses_each_version_once_and_purges_remove_the_copies() {
     let _turn = turn();
-    let ((origin, version), folder) = (start_origin(), tempfile::tempdir().unwrap());
+    let (origin, version) = start_origin();
+    let folder = tempfile::tempdir().unwrap();
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 2).start();
     let site = add_site(&cluster, &origin);
     let sum = |metric| cluster.metric("node-0", metric) + cluster.metric("node-1", metric);
@@ -116,7 +117,9 @@ fn cluster_compresses_each_version_once_and_purges_remove_the_copies() {
 
 #[test]
 fn full_nodes_borrow_a_copy_for_the_first_request_and_write_nothing() {
-    let (_turn, folder, filler) = (wide_turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let _turn = wide_turn();
+    let folder = tempfile::tempdir().unwrap();
+    let filler = Origin::start(&[]);
     let setup = ClusterSetup::new(folder.path(), filler.url()).members(1, 3);
     let cluster = setup.flags(&["--store-budget", "16MiB"]).start();
     let site = add_site(&cluster, &start_origin().0);
@@ -149,8 +152,10 @@ fn conditions_and_ranges_never_mix_codings() {
     let site = add_site(&cluster, &origin);
     let mut client = site.edge(0);
     for target in ["/page", "/large"] {
-        let (copy, plain) = (read_compressed(&mut client, target, 1, "gzip"), page(target, 1));
-        let (tag, range) = (copy.head.header("etag"), ("range", "bytes=10-19"));
+        let copy = read_compressed(&mut client, target, 1, "gzip");
+        let plain = page(target, 1);
+        let tag = copy.head.header("etag");
+        let range = ("range", "bytes=10-19");
         let outdated = "\"v1-gzip-0000000000000000\"";
         let cases = [
             (vec![], 200, "\"v1\"", &plain[..]),

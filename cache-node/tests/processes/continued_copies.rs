@@ -40,10 +40,14 @@ fn start_origin() -> ScriptedOrigin {
 
 #[test]
 fn a_copy_is_continued_with_the_token_of_its_reader() {
-    let (_turn, folder, origin) = (turn(), tempfile::tempdir().unwrap(), start_origin());
+    let _turn = turn();
+    let folder = tempfile::tempdir().unwrap();
+    let origin = start_origin();
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 2).start();
     let site = cluster.add_site_with(origin.url(), json!({ "access": "origin" }));
-    let (mut first, mut second, mut unread) = (site.edge(0), site.edge(1), site.edge(0));
+    let mut first = site.edge(0);
+    let mut second = site.edge(1);
+    let mut unread = site.edge(0);
     let received = || cluster.metric("node-1", "shoal_peer_zone_bytes_total");
     thread::spawn(move || drop(unread.request("GET", "/unread", &TOKEN)));
     let copied = until("the copy begins", DEADLINE, || Some(received()).filter(|it| *it > 0.0));

@@ -139,7 +139,8 @@ fn a_damaged_part_of_a_large_object_is_replaced_by_the_same_part() {
     let origin = Origin::start(&[]);
     let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, 1);
     let whole = origin.body(TARGET);
-    let (first, last) = (3 * PART, 4 * PART - 1);
+    let first = 3 * PART;
+    let last = 4 * PART - 1;
     let range = format!("bytes={first}-{last}");
     let assert_correct_body = |cluster: &Cluster| {
         let reply = cluster.edge(0).request("GET", TARGET, &[("range", &range)]).unwrap();

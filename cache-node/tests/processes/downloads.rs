@@ -54,7 +54,8 @@ impl QuirkyOrigin {
 
     /// Like [`Self::start`], but the first response waits for `gate` after [`UNGATED_BYTES`].
     fn start_gated(self, gate: OriginGate) -> (ScriptedOrigin, Arc<AtomicU64>) {
-        let (sent, file) = (Arc::new(AtomicU64::new(0)), generate_file());
+        let sent = Arc::new(AtomicU64::new(0));
+        let file = generate_file();
         let counted = sent.clone();
         let origin = ScriptedOrigin::start(move |request, out| {
             self.answer(request, &file, &counted, &gate, out)
@@ -88,7 +89,7 @@ impl QuirkyOrigin {
         };
         let condition =
             request.head.split("if-range: ").nth(1).and_then(|rest| rest.lines().next());
-        let range = range.filter(|_| condition.is_none_or(|condition| condition == tag));
+        let range = if condition.is_none_or(|condition| condition == tag) { range } else { None };
         let mut head = match range {
             Some(_) => "HTTP/1.1 206 Partial Content\r\n".to_owned(),
             None => "HTTP/1.1 200 OK\r\n".to_owned(),
@@ -332,7 +333,10 @@ fn read_only_anonymous_bytes(pid: u32) -> usize {
     let maps = std::fs::read_to_string(format!("/proc/{pid}/maps")).unwrap();
     let mapped = maps.lines().filter_map(|line| {
         let (addresses, rest) = line.split_once(" r--p 00000000 00:00 0")?;
-        let (from, to) = addresses.split_once('-').filter(|_| rest.trim().is_empty())?;
+        let (from, to) = addresses.split_once('-')?;
+        if !rest.trim().is_empty() {
+            return None;
+        }
         let at = |address| usize::from_str_radix(address, 16).unwrap();
         Some(at(to) - at(from))
     });
@@ -356,7 +360,8 @@ fn large_hits_in_memory_are_sent_by_the_kernel() {
     leave_after(cluster.edge(0), "", 5 * MIB);
     std::thread::scope(|scope| {
         for client in 0..4 {
-            let (cluster, file) = (&cluster, &file);
+            let cluster = &cluster;
+            let file = &file;
             scope.spawn(move || {
                 let from = client * 777_777;
                 download(cluster.edge(0), "", file);

@@ -101,7 +101,8 @@ fn stale_objects_are_handed_off_and_revalidated() {
 
 #[test]
 fn a_drain_does_not_wait_for_copies_of_replaced_versions() {
-    let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
+    let _turn = turn();
+    let folder = tempfile::tempdir().unwrap();
     let is_changed = Arc::new(AtomicBool::new(false));
     let has_changed = Arc::clone(&is_changed);
     let origin = ScriptedOrigin::start(move |request, out| {

@@ -48,7 +48,8 @@ impl FailingOriginSite {
         + Sync
         + 'static,
     ) -> Self {
-        let (cluster, origin) = (share_cluster(2), ScriptedOrigin::start(script));
+        let cluster = share_cluster(2);
+        let origin = ScriptedOrigin::start(script);
         let keys: toml::Table = format!("ttl = {{ {ttl} }}").parse().unwrap();
         let keys = json!({ "ttl": keys["ttl"], "key": { "cookies": ["lang"] } });
         Self { site: cluster.add_site_with(origin.url(), keys), origin, _cluster: cluster }
@@ -219,7 +220,8 @@ fn a_client_without_a_condition_never_gets_304() {
 #[test]
 fn a_site_serves_a_stale_copy_while_its_origin_hangs() {
     let gate = OriginGate::default();
-    let (shared_gate, hangs) = (gate.clone(), Arc::new(AtomicBool::new(false)));
+    let shared_gate = gate.clone();
+    let hangs = Arc::new(AtomicBool::new(false));
     let is_hanging = Arc::clone(&hangs);
     let ttl = "stale_after_ms = 200, stale_despite_s_maxage = true, stale_if_error_s = 600";
     let site = FailingOriginSite::start(ttl, move |_, out| {
@@ -241,7 +243,8 @@ fn a_site_serves_a_stale_copy_while_its_origin_hangs() {
 
 #[test]
 fn an_owner_does_not_spread_a_replaced_version_in_an_outage() {
-    let (cluster, phase) = (share_cluster(3), Arc::new(AtomicU16::new(0)));
+    let cluster = share_cluster(3);
+    let phase = Arc::new(AtomicU16::new(0));
     let current = phase.clone();
     let origin = ScriptedOrigin::start(move |_, out| match current.load(Ordering::Relaxed) {
         0 => write_response(out, 200, "Cache-Control: max-age=1, stale-if-error=600", "old"),

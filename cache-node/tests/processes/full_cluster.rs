@@ -23,8 +23,8 @@ pub(crate) fn count_misses(
     nodes: &[usize],
     (count, bytes): (usize, usize),
 ) -> u64 {
-    let (before, mut clients) =
-        (origin.requests(), nodes.iter().map(|node| cluster.edge(*node)).collect::<Vec<_>>());
+    let before = origin.requests();
+    let mut clients = nodes.iter().map(|node| cluster.edge(*node)).collect::<Vec<_>>();
     for number in 0..count {
         let reply = clients[number % nodes.len()].get(&format!("/o/{bytes}/{number}")).unwrap();
         assert_eq!((reply.head.status, reply.body.len()), (200, bytes));
@@ -63,7 +63,9 @@ fn count_evicted_last_copies(cluster: &Cluster) -> f64 {
 #[test]
 fn small_objects_that_fit_once_stay_and_a_lost_node_costs_its_share() {
     const OBJECTS: (usize, usize) = (360, 100_000);
-    let (_turn, folder, origin) = (wide_turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let _turn = wide_turn();
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
     let cluster = start(&folder, &origin, "16MiB");
     let missed = read_everywhere(&cluster, &origin, OBJECTS);
     assert!(missed <= 18, "{missed} misses for content that takes 73 % of the disks");
@@ -101,7 +103,9 @@ fn a_larger_disk_holds_a_larger_share() {
 fn a_restart_evicts_no_last_copies_of_other_nodes() {
     // Too long for a peer's memory, from which popular objects move to their next owner's disk.
     const OBJECTS: (usize, usize) = (108, 1 << 20);
-    let (_turn, folder, origin) = (wide_turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let _turn = wide_turn();
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
     let cluster = start(&folder, &origin, "48MiB");
     let mut node = cluster.restart_with("node-0", "edge", "stop_wait = \"4s\"");
     let before = read_everywhere(&cluster, &origin, OBJECTS);
@@ -116,7 +120,9 @@ fn a_restart_evicts_no_last_copies_of_other_nodes() {
 
 #[test]
 fn large_objects_that_fit_once_stay() {
-    let (_turn, folder, origin) = (wide_turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let _turn = wide_turn();
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
     let cluster = start(&folder, &origin, "96MiB");
     let missed = read_everywhere(&cluster, &origin, (120, 1_200_000));
     assert!(missed <= 12, "{missed} misses for content that takes half of the disks");
@@ -124,7 +130,8 @@ fn large_objects_that_fit_once_stay() {
 
 #[test]
 fn a_purge_covers_objects_that_nodes_have_only_in_memory() {
-    let (cluster, origin) = (share_cluster(3), VersionedOrigin::start());
+    let cluster = share_cluster(3);
+    let origin = VersionedOrigin::start();
     let site = cluster.add_site(origin.url());
     for flags in [&[][..], &["--soft"], &[]] {
         let version = origin.change();
@@ -142,7 +149,9 @@ fn a_purge_covers_objects_that_nodes_have_only_in_memory() {
 fn small_objects_enter_a_zone_once() {
     const OBJECTS: (usize, usize) = (40, 20_000);
     // A node that responds too slowly is skipped.
-    let (_turn, folder, origin) = (whole_turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let _turn = whole_turn();
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 4).start();
     let _moved = [("node-0", 'a'), ("node-1", 'b'), ("node-2", 'b'), ("node-3", 'b')]
         .map(|(node, zone)| cluster.restart_with(node, "node", &format!("zone = \"{zone}\"")));
@@ -160,7 +169,9 @@ fn small_objects_enter_a_zone_once() {
 #[test]
 fn what_is_popular_in_one_nodes_memory_stays_on_its_owners_disk() {
     const POPULAR: (usize, usize) = (18, 2_000);
-    let (_turn, folder, origin) = (wide_turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let _turn = wide_turn();
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
     let cluster = start(&folder, &origin, "16MiB");
     for round in 0..100 {
         count_misses(&cluster, &origin, &[1], (3, 300_000 + round));
@@ -174,7 +185,9 @@ fn what_is_popular_in_one_nodes_memory_stays_on_its_owners_disk() {
 #[test]
 fn a_drain_keeps_popular_objects_and_a_prefetch_its_copies() {
     const POPULAR: (usize, usize) = (30, 100_000);
-    let (_turn, folder, origin) = (wide_turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let _turn = wide_turn();
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
     let cluster = start(&folder, &origin, "16MiB");
     let url = format!("{}/o/70000/0", origin.url());
     count_misses(&cluster, &origin, &[0, 1, 2], (180, 300_000));
@@ -200,7 +213,9 @@ fn a_drain_keeps_popular_objects_and_a_prefetch_its_copies() {
 #[test]
 fn a_drain_keeps_popular_objects_of_which_other_nodes_have_unread_copies() {
     const POPULAR: (usize, usize) = (30, 20_000);
-    let (_turn, folder, origin) = (wide_turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let _turn = wide_turn();
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
     let cluster = start(&folder, &origin, "16MiB");
     count_misses(&cluster, &origin, &[0, 1, 2], (180, 300_000));
     for node in [0, 1, 0, 1, 0, 1] {
@@ -218,7 +233,8 @@ fn a_drain_keeps_popular_objects_of_which_other_nodes_have_unread_copies() {
 /// Waits until `nodes` have stored objects after `change`, and store no further ones.
 fn wait_for_new_owners(cluster: &Cluster, nodes: &[&str], change: impl FnOnce()) {
     let count_stored = || sum_metric(cluster, nodes, "shoal_store_objects_stored_total");
-    let (before, mut last) = (count_stored(), 0.0);
+    let before = count_stored();
+    let mut last = 0.0;
     change();
     until("the new owners have them", Duration::from_secs(60), || {
         std::thread::sleep(Duration::from_secs(1));
@@ -231,7 +247,9 @@ fn wait_for_new_owners(cluster: &Cluster, nodes: &[&str], change: impl FnOnce())
 #[test]
 fn popular_objects_return_from_memory_after_the_loss_of_their_only_disk() {
     const POPULAR: (usize, usize) = (36, 2_000);
-    let (_turn, folder, origin) = (wide_turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let _turn = wide_turn();
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
     let cluster = start(&folder, &origin, "16MiB");
     count_misses(&cluster, &origin, &[0, 1, 2], (200, 300_000));
     for _ in 0..4 {
@@ -248,7 +266,9 @@ fn drain(cluster: &Cluster, node: &str, flags: &[&str]) {
 
 #[test]
 fn a_drain_fills_an_empty_node_before_a_full_one_evicts() {
-    let (_turn, folder, origin) = (wide_turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let _turn = wide_turn();
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
     let cluster = start(&folder, &origin, "16MiB");
     drain(&cluster, "node-2", &[]);
     count_misses(&cluster, &origin, &[0, 1], (270, 100_000));
@@ -264,7 +284,9 @@ fn a_drain_fills_an_empty_node_before_a_full_one_evicts() {
 #[test]
 fn a_drain_displaces_duplicates_that_are_read_before_any_last_copy() {
     const OBJECTS: (usize, usize) = (250, 100_000);
-    let (_turn, folder, origin) = (wide_turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let _turn = wide_turn();
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
     let cluster = start(&folder, &origin, "16MiB");
     count_misses(&cluster, &origin, &[0, 1, 2], OBJECTS);
     for node in [0, 1, 2, 0, 1, 2] {
@@ -291,7 +313,8 @@ fn an_idle_node_drops_from_memory_what_the_owner_has_evicted() {
             &vec![7; bytes],
         )
     });
-    let (_turn, folder) = (wide_turn(), tempfile::tempdir().unwrap());
+    let _turn = wide_turn();
+    let folder = tempfile::tempdir().unwrap();
     let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, 2);
     let cluster = setup.flags(&["--store-budget", "16MiB", "--store-memory", "1MiB"]).start();
     let _node = cluster.restart_with("node-1", "cluster", "copies = 1");
@@ -312,7 +335,8 @@ fn an_idle_node_drops_from_memory_what_the_owner_has_evicted() {
 
 #[test]
 fn only_if_cached_finds_small_objects_at_their_owners() {
-    let (cluster, origin) = (share_cluster(3), Origin::start(&[]));
+    let cluster = share_cluster(3);
+    let origin = Origin::start(&[]);
     let site = cluster.add_site(origin.url());
     let request = |node: usize, target: &str| {
         let cached = [("cache-control", "only-if-cached")];
@@ -331,7 +355,9 @@ fn only_if_cached_finds_small_objects_at_their_owners() {
 #[test]
 fn a_head_request_finds_small_objects_that_their_owner_lacks() {
     const OBJECTS: (usize, usize) = (30, 2_000);
-    let (_turn, folder, origin) = (wide_turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let _turn = wide_turn();
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
     let cluster = start(&folder, &origin, "16MiB");
     drain(&cluster, "node-2", &[]);
     count_misses(&cluster, &origin, &[0, 1], OBJECTS);
@@ -342,7 +368,9 @@ fn a_head_request_finds_small_objects_that_their_owner_lacks() {
 
 #[test]
 fn a_drained_node_hands_off_again_after_a_holder_is_lost() {
-    let (_turn, folder, origin) = (wide_turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let _turn = wide_turn();
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
     let cluster = start(&folder, &origin, "16MiB");
     count_misses(&cluster, &origin, &[0], (30, 9_000));
     drain(&cluster, "node-0", &[]);

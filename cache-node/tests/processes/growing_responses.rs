@@ -116,7 +116,8 @@ fn pieces_of_a_lost_fill_are_continued_only_by_the_same_bytes() {
         write_chunked(out, &[])?;
         Ok(AfterReply::Keep)
     });
-    let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
+    let _turn = turn();
+    let folder = tempfile::tempdir().unwrap();
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 2).start();
     let [[_, same], [_, changed]] = ["/same", "/changed"].map(|target| {
         [0, 1].map(|node| {

@@ -33,11 +33,13 @@ fn await_entry(cluster: &Cluster, fields: &Value) -> Value {
 #[test]
 fn every_member_lists_who_changed_what() {
     let _turn = turn();
-    let (folder, origin) = (tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(3, 1).start();
     let site =
         cluster.add_site_with(origin.url(), json!({ "purge": { "from": ["127.0.0.1/32"] } }));
-    let (name, url) = (site.name(), format!("http://{}.test/o/100/hidden-path", site.name()));
+    let name = site.name();
+    let url = format!("http://{}.test/o/100/hidden-path", site.name());
     succeed(&cluster, "node-0", &["pin", &url, "--id", "a", "--copies", "1"]);
     succeed(&cluster, "node-0", &["unpin", "a"]);
     succeed(&cluster, "super-0", &["purge", "--soft", &format!("{url}?token=hunter2")]);
@@ -94,7 +96,9 @@ fn every_member_lists_who_changed_what() {
 
 #[test]
 fn a_purge_is_listed_although_its_member_stops_while_it_waits() {
-    let (_turn, folder, origin) = (turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let _turn = turn();
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 3).start();
     cluster.edge(0).get("/o/100/a").unwrap();
     let _silent = cluster.pause("node-2");
@@ -110,7 +114,9 @@ fn a_purge_is_listed_although_its_member_stops_while_it_waits() {
 
 #[test]
 fn a_site_from_a_file_is_listed_although_the_tier_dies_before_its_reply() {
-    let (_turn, folder, origin) = (turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let _turn = turn();
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 2).start();
     let await_success = |arguments: &[&str]| {
         until(&arguments.join(" "), DEADLINE, || {
@@ -123,7 +129,8 @@ fn a_site_from_a_file_is_listed_although_the_tier_dies_before_its_reply() {
     let site = "\n[[site]]\nname = 'w'\nhosts = ['w.test']\norigin = 'http://o.test'\n";
     fs::write(&file, fs::read_to_string(&file).unwrap() + site).unwrap();
     // The reply waits for the paused node.
-    let (_silent, _node) = (cluster.pause("node-1"), cluster.launch("node-0"));
+    let _silent = cluster.pause("node-1");
+    let _node = cluster.launch("node-0");
     await_success(&["site", "get", "w"]);
     cluster.kill("super-0");
     let _tier = cluster.revive("super-0");

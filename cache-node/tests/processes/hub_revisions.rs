@@ -32,7 +32,8 @@ fn send(
 #[test]
 fn weights_are_downloaded_once_for_all_revisions() {
     let cluster = share_cluster(2);
-    let (downloads, main) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(1)));
+    let downloads = Arc::new(AtomicUsize::new(0));
+    let main = Arc::new(AtomicUsize::new(1));
     let counted = Arc::clone(&downloads);
     let store = ScriptedOrigin::start(move |request, out| {
         let Ok(seed) = request.target[1..].parse() else {
@@ -41,7 +42,8 @@ fn weights_are_downloaded_once_for_all_revisions() {
         counted.fetch_add(usize::from(request.head.starts_with("get ")), Relaxed);
         send(request, out, "200 OK\r\nETag: \"store\"", &generate_bytes(seed, LENGTH))
     });
-    let (store_url, branch) = (store.url().replace("127.0.0.1", "localhost"), Arc::clone(&main));
+    let store_url = store.url().replace("127.0.0.1", "localhost");
+    let branch = Arc::clone(&main);
     let with_token = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&with_token);
     let hub = ScriptedOrigin::start(move |asked, out| {
@@ -63,11 +65,13 @@ fn weights_are_downloaded_once_for_all_revisions() {
     let settings = json!({ "preset": "huggingface", "follow": ["localhost"] });
     let site = cluster.add_site_with(hub.url(), settings);
     let get = |node: usize, client: &str, model: &str, revision: &str| {
-        let (token, target) =
-            (format!("Bearer {client}"), format!("/org/{model}/resolve/{revision}/w"));
+        let token = format!("Bearer {client}");
+        let target = format!("/org/{model}/resolve/{revision}/w");
         site.edge(node).request("GET", &target, &[("authorization", token.as_str())])
     };
-    let (first, second, weights) = ("a".repeat(40), "b".repeat(40), generate_bytes(1, LENGTH));
+    let first = "a".repeat(40);
+    let second = "b".repeat(40);
+    let weights = generate_bytes(1, LENGTH);
     for (node, revision) in [(0, "main"), (0, first.as_str()), (1, second.as_str()), (1, "main")] {
         let reply = get(node, "ann", "model", revision).unwrap();
         assert!(reply.body == weights, "node {node}, {revision}");

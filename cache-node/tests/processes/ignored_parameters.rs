@@ -39,7 +39,8 @@ fn get_text(site: &Site, node: usize, target: &str, headers: &[(&str, &str)]) ->
 
 #[test]
 fn unshared_response_answers_the_clients_own_url() {
-    let (cluster, origin) = (share_cluster(2), start_origin());
+    let cluster = share_cluster(2);
+    let origin = start_origin();
     let site = cluster.add_site_with(origin.url(), json!({ "key": { "ignore": ["utm_*"] } }));
     for (visitor, node) in [0, 0, 1, 1].into_iter().enumerate() {
         for path in ["/account", "/missing"] {
@@ -66,7 +67,8 @@ fn unshared_response_answers_the_clients_own_url() {
 
 #[test]
 fn shared_response_is_never_fetched_with_ignored_parameters() {
-    let (cluster, origin) = (share_cluster(2), start_origin());
+    let cluster = share_cluster(2);
+    let origin = start_origin();
     let site = cluster.add_site_with(origin.url(), json!({ "key": { "ignore": ["utm_*"] } }));
     for (path, headers) in [("/public/a.js", &[][..]), ("/public/", PAGE_LOAD)] {
         let target = format!("{path}?utm_id=poison");

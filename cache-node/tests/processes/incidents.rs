@@ -69,7 +69,8 @@ fn an_origin_that_starts_and_stops_failing_is_reported_for_its_site() {
     let cluster = share_cluster(2);
     let (origin, is_failing) = start_origin(1);
     let site = cluster.add_site(origin.url());
-    let (name, mut client) = (site.name(), site.edge(0));
+    let name = site.name();
+    let mut client = site.edge(0);
     until("the page is stored", DEADLINE, || {
         client.get("/page").unwrap();
         origin.requests_for("/page").last()?.head.find("if-none-match")
@@ -93,7 +94,8 @@ fn an_origin_that_starts_and_stops_failing_is_reported_for_its_site() {
     assert_eq!(reported["origin_state"], "failing");
     let table = cluster.control("node-1", &["ls", name]).output;
     assert!(table.contains("  3      1  failing"), "{table}");
-    let (url, host) = (format!("{}/page", cluster.edge_url(0)), format!("Host: {name}.test"));
+    let url = format!("{}/page", cluster.edge_url(0));
+    let host = format!("Host: {name}.test");
     let text = cluster.control("node-0", &["get", "-v", &url, "-H", &host]).errors;
     assert!(text.contains("A stored copy replaced the origin's response"), "{text}");
 
@@ -109,7 +111,8 @@ fn an_origin_that_starts_and_stops_failing_is_reported_for_its_site() {
 #[test]
 fn the_history_of_the_charts_keeps_the_traffic_of_a_dead_node() {
     let _turn = turn();
-    let (folder, (origin, _)) = (tempfile::tempdir().unwrap(), start_origin(60));
+    let folder = tempfile::tempdir().unwrap();
+    let (origin, _) = start_origin(60);
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 2).start();
     for sentence in ["session begun with the super-node at", "of the sites, 1 in all"] {
         until(sentence, DEADLINE, || find_event(&cluster, sentence));
@@ -129,9 +132,11 @@ fn the_history_of_the_charts_keeps_the_traffic_of_a_dead_node() {
 
 #[test]
 fn a_first_conditional_request_is_not_reported_as_unstored() {
-    let (cluster, (origin, _)) = (share_cluster(2), start_origin(600));
+    let cluster = share_cluster(2);
+    let (origin, _) = start_origin(600);
     let host = format!("Host: {}.test", cluster.add_site(origin.url()).name());
-    let (url, condition) = (format!("{}/page", cluster.edge_url(0)), "If-None-Match: *");
+    let url = format!("{}/page", cluster.edge_url(0));
+    let condition = "If-None-Match: *";
     let text = cluster.control("node-0", &["get", "-v", &url, "-H", &host, "-H", condition]).errors;
     assert!(text.contains("for all clients") && !text.contains("Not stored"), "{text}");
 }
@@ -154,7 +159,8 @@ fn a_broken_body_counts_as_one_failed_request() {
 
 #[test]
 fn a_refusal_counts_as_a_request_without_offload() {
-    let (cluster, (origin, _)) = (share_cluster(2), start_origin(600));
+    let cluster = share_cluster(2);
+    let (origin, _) = start_origin(600);
     let site = cluster.add_site_with(origin.url(), json!({ "methods": ["GET", "HEAD"] }));
     assert_eq!(site.edge(0).request("DELETE", "/page", &[]).unwrap().head.status, 405);
     let (reported, listed) = fetch_site(&cluster, site.name());

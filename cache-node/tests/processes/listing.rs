@@ -39,7 +39,8 @@ fn urls_are_listed_with_size_copies_hits_and_saved_bytes() {
     let cluster = share_cluster(2);
     let origin = Origin::start(&[]);
     let (site, [mut first, mut second]) = add_recording_site(&cluster, origin.url(), json!({}));
-    let (large, small) = ("/o/600000/large", "/o/100/small");
+    let large = "/o/600000/large";
+    let small = "/o/100/small";
     first.get(large).unwrap();
     // The second node has only taken a copy, and knows no name for it.
     await_first_name(&cluster, &site, 600_000, 2);
@@ -84,7 +85,8 @@ fn fetch_cache_status(cluster: &Cluster, site: &str, target: &str, flags: &[&str
 #[test]
 fn hits_count_from_disk_and_memory_over_each_protocol() {
     let _turn = turn();
-    let (folder, origin) = (tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
     let sites = [false, true]
         .map(|records| cluster.add_site_with(origin.url(), json!({ "record_names": records })));
@@ -184,7 +186,8 @@ fn models_datasets_and_directories_of_buckets_are_one_name_each() {
 #[test]
 fn a_pinned_url_is_listed_once_with_the_copies_of_its_pin() {
     let _turn = turn();
-    let (folder, origin) = (tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 3).start();
     let (site, _) = add_recording_site(&cluster, origin.url(), json!({}));
     let url = format!("http://{site}.test/o/500/a");
@@ -214,7 +217,8 @@ fn parts_and_prefetched_objects_are_listed() {
 #[test]
 fn names_need_the_option_and_a_token_and_missing_nodes_are_named() {
     let _turn = turn();
-    let (folder, origin) = (tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 2).start();
     let plain = cluster.add_site(origin.url());
     let site = plain.name();

@@ -190,7 +190,8 @@ fn the_tier_is_recovered_from_one_survivor_of_three() {
 
     // The super-nodes that were presumed lost come back, learn of the recovery, and stay out of the
     // tier.
-    let (_one, _two) = (cluster.launch("super-1"), cluster.launch("super-2"));
+    let _one = cluster.launch("super-1");
+    let _two = cluster.launch("super-2");
     for name in ["super-1", "super-2"] {
         until(&format!("{name} reports the recovery"), SETTLE_DEADLINE, || {
             let (code, why) = cluster.readiness(name)?;

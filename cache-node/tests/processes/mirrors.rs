@@ -127,7 +127,8 @@ fn containerd_never_waits_long_for_a_mirror() {
 fn assert_follower_outlives_filler(cluster: &Cluster, whole: &[u8]) {
     let begun = [AtomicBool::new(false), AtomicBool::new(false)];
     let download = |node: usize| {
-        let (start, mut body) = (Instant::now(), Vec::new());
+        let start = Instant::now();
+        let mut body = Vec::new();
         let mut edge = Client::for_host(cluster.edge_url(node), HOST);
         let head = edge.stream("GET", "/v2/slow/blobs/1?ns=slow.test", &[], &mut |piece| {
             begun[node].store(true, Ordering::Relaxed);

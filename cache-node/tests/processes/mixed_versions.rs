@@ -43,7 +43,8 @@ pub(crate) fn connect(cluster: &Cluster, name: &str) -> Channel {
 fn start(folder: &tempfile::TempDir, origin: &VersionedOrigin) -> Cluster {
     let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, 1);
     let cluster = setup.flags(&["--insecure"]).start();
-    let (hosts, origin) = (format!("hosts=[{HOST:?}]"), format!("origin={}", origin.url()));
+    let hosts = format!("hosts=[{HOST:?}]");
+    let origin = format!("origin={}", origin.url());
     let set = cluster.control("node-0", &["site", "set", SITE, &hosts, &origin]);
     assert_eq!(set.code, Some(0), "{}", set.errors);
     cluster
@@ -91,8 +92,10 @@ fn join(
 #[test]
 fn no_member_gets_a_setting_that_it_cannot_read() {
     let _turn = turn();
-    let (folder, origin) = (tempfile::tempdir().unwrap(), VersionedOrigin::start());
-    let (cluster, runtime) = (start(&folder, &origin), Runtime::new().unwrap());
+    let folder = tempfile::tempdir().unwrap();
+    let origin = VersionedOrigin::start();
+    let cluster = start(&folder, &origin);
+    let runtime = Runtime::new().unwrap();
     let set = |member, setting| cluster.control(member, &["site", "set", SITE, setting]);
     let assert_refused = |setting: &'static str, name| {
         for asked in ["node-0", "super-0"] {
@@ -131,8 +134,10 @@ fn no_member_gets_a_setting_that_it_cannot_read() {
 #[test]
 fn a_listing_names_the_members_that_do_not_know_listings() {
     let _turn = turn();
-    let (folder, origin) = (tempfile::tempdir().unwrap(), VersionedOrigin::start());
-    let (cluster, runtime) = (start(&folder, &origin), Runtime::new().unwrap());
+    let folder = tempfile::tempdir().unwrap();
+    let origin = VersionedOrigin::start();
+    let cluster = start(&folder, &origin);
+    let runtime = Runtime::new().unwrap();
     Client::for_host(cluster.edge_url(0), HOST).get("/a").unwrap();
     let lacks_names: facts::FindUnreadable = |_| ["record_names".to_owned()].into_iter().collect();
     join(&runtime, &cluster, "old", "0.2.0", Some(lacks_names)).unwrap();
@@ -160,8 +165,10 @@ fn purge_as_released(secret: &[u8; 32], host: &str, target: &str) -> [Matcher; 2
 #[test]
 fn purges_by_release_0_1_reach_nodes_with_other_keys() {
     let _turn = turn();
-    let (folder, origin) = (tempfile::tempdir().unwrap(), VersionedOrigin::start());
-    let (cluster, runtime) = (start(&folder, &origin), Runtime::new().unwrap());
+    let folder = tempfile::tempdir().unwrap();
+    let origin = VersionedOrigin::start();
+    let cluster = start(&folder, &origin);
+    let runtime = Runtime::new().unwrap();
     let hex = fs::read_to_string(read_config(&cluster, "node-0", "secret_file")).unwrap();
     let secret = *blake3::Hash::from_hex(hex.trim()).unwrap().as_bytes();
     let status = cluster.status("node-0");
@@ -183,7 +190,8 @@ fn purges_by_release_0_1_reach_nodes_with_other_keys() {
         let mut client = Client::for_host(cluster.edge_url(0), HOST);
         let mut served = || parse_version(&client.get(target).unwrap().body);
         let version = until("the page is cached", DEADLINE, || {
-            let (before, version) = (served(), origin.change());
+            let before = served();
+            let version = origin.change();
             (served() == before).then_some(version)
         });
         matchers.into_iter().for_each(purge);

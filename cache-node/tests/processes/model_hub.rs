@@ -145,7 +145,8 @@ fn unchanged_clients_get_models_from_the_cluster() {
         edge.request(method, target, &[("accept-encoding", "gzip, deflate")]).unwrap()
     };
     let names = ["x-repo-commit", "etag", "content-length", "location", "x-xet-hash", "link"];
-    let (tag, length) = (format!("\"{SHA256}\""), WEIGHTS.to_string());
+    let tag = format!("\"{SHA256}\"");
+    let length = WEIGHTS.to_string();
     for revision in ["main", COMMIT] {
         let file = |name: &str| format!("/org/tiny/resolve/{revision}/{name}");
         for (node, method) in [(0, "HEAD"), (0, "GET"), (1, "HEAD"), (1, "GET"), (0, "HEAD")] {

@@ -51,7 +51,8 @@ fn start_registry(is_private: bool, state: Arc<AtomicU8>) -> ScriptedOrigin {
         let state = state.load(Ordering::Relaxed);
         let mut current = contents.iter().skip(usize::from(state == MOVED));
         let found = current.find(|(digest, _)| is_tag || request.target.ends_with(digest));
-        match found.filter(|_| state != DELETED) {
+        let found = if state != DELETED { found } else { None };
+        match found {
             Some((digest, body)) => {
                 let lines = format!("etag: \"{digest}\"\r\ndocker-content-digest: {digest}\r\n");
                 answer(request, out, 200, &lines, body)
@@ -75,7 +76,8 @@ fn count_downloads(origin: &ScriptedOrigin, target: &str) -> usize {
 }
 
 fn get_layer(site: &Site, node: usize, token: &str) -> Reply {
-    let (target, bearer) = (layer_path() + "?ns=own.test", format!("Bearer {token}"));
+    let target = layer_path() + "?ns=own.test";
+    let bearer = format!("Bearer {token}");
     site.edge(node).request("GET", &target, &[("authorization", bearer.as_str())]).unwrap()
 }
 
@@ -100,7 +102,8 @@ fn assert_layer_is_on_all_nodes(site: &Site) {
 
 #[test]
 fn an_image_is_listed_prefetched_and_purged_by_name() {
-    let (cluster, state) = (share_cluster(2), Arc::new(AtomicU8::new(WORKS)));
+    let cluster = share_cluster(2);
+    let state = Arc::new(AtomicU8::new(WORKS));
     let registry = start_registry(false, Arc::clone(&state));
     let site = add_mirror(&cluster, &registry);
     let run = |arguments: &[&str]| run_for(&cluster, &site, arguments);
@@ -155,7 +158,8 @@ fn a_purge_covers_a_tag_with_and_without_its_registry_in_the_query() {
 
 #[test]
 fn a_login_fetches_a_private_image_that_stays_private() {
-    let (cluster, folder) = (share_cluster(2), tempfile::tempdir().unwrap());
+    let cluster = share_cluster(2);
+    let folder = tempfile::tempdir().unwrap();
     let registry = start_registry(true, Arc::default());
     let site = add_mirror(&cluster, &registry);
     let file = folder.path().join("login");
@@ -185,7 +189,8 @@ fn a_login_fetches_a_private_image_that_stays_private() {
 
 #[test]
 fn a_password_reaches_only_its_own_registry_and_listed_token_servers() {
-    let (cluster, folder) = (share_cluster(2), tempfile::tempdir().unwrap());
+    let cluster = share_cluster(2);
+    let folder = tempfile::tempdir().unwrap();
     let other = start_registry(true, Arc::default());
     let challenge = format!("www-authenticate: Bearer realm=\"{}/token\"\r\n", other.url());
     let registry =
@@ -239,7 +244,9 @@ fn start_bucket() -> ScriptedOrigin {
 
 #[test]
 fn a_prefix_is_fetched_without_its_caller_unless_pins_leave_no_room() {
-    let (_turn, folder, bucket) = (turn(), tempfile::tempdir().unwrap(), start_bucket());
+    let _turn = turn();
+    let folder = tempfile::tempdir().unwrap();
+    let bucket = start_bucket();
     let setup = ClusterSetup::new(folder.path(), bucket.url()).members(1, 2);
     let cluster = setup.flags(&["--host", "a.test", "--store-budget", "16MiB"]).start();
     let site = cluster.add_site_with(bucket.url(), json!({ "preset": "s3" }));
@@ -270,12 +277,14 @@ fn a_prefix_is_fetched_without_its_caller_unless_pins_leave_no_room() {
 
 /// A hub whose model `o/m` has a small file, and weights that are stored under their digest.
 fn start_hub(state: Arc<AtomicU8>) -> ScriptedOrigin {
-    let (sha256, size) = (digest(&LAYER).replace("sha256:", ""), LAYER.len());
+    let sha256 = digest(&LAYER).replace("sha256:", "");
+    let size = LAYER.len();
     let tree = json!([
         { "type": "file", "path": "config.json", "size": CONFIG.len() },
         { "type": "file", "path": "weights", "size": size, "lfs": { "oid": sha256 } },
     ]);
-    let (tree, revision) = (tree.to_string(), json!({ "sha": COMMIT }).to_string());
+    let tree = tree.to_string();
+    let revision = json!({ "sha": COMMIT }).to_string();
     let file = format!("x-repo-commit: {COMMIT}\r\netag: \"1\"\r\n");
     let redirect = format!(
         "x-repo-commit: {COMMIT}\r\nx-linked-etag: \"{sha256}\"\r\nx-linked-size: {size}\r\n\
@@ -311,9 +320,12 @@ pub(crate) fn start_upstreams() -> [ScriptedOrigin; 3] {
 
 #[test]
 fn a_purge_by_name_wins_over_a_pin_without_the_upstream() {
-    let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
-    let (images, models) = (Arc::new(AtomicU8::new(WORKS)), Arc::new(AtomicU8::new(WORKS)));
-    let (registry, hub) = (start_registry(false, images.clone()), start_hub(models.clone()));
+    let _turn = turn();
+    let folder = tempfile::tempdir().unwrap();
+    let images = Arc::new(AtomicU8::new(WORKS));
+    let models = Arc::new(AtomicU8::new(WORKS));
+    let registry = start_registry(false, images.clone());
+    let hub = start_hub(models.clone());
     let setup = ClusterSetup::new(folder.path(), hub.url()).members(1, 2);
     let cluster = setup.flags(&["--host", "a.test"]).start();
     // These sites keep nothing for outages, so only pins answer then.
@@ -368,7 +380,8 @@ fn a_compressed_sitemap_is_prefetched_and_one_that_expands_too_far_is_refused() 
         encoder.finish().unwrap()
     };
     let pages = "<urlset><url><loc>/a</loc></url><url><loc>http://else.test/b</loc></url></urlset>";
-    let (small, huge) = (compress(pages.as_bytes()), compress(&vec![b' '; 1 << 20]).repeat(51));
+    let small = compress(pages.as_bytes());
+    let huge = compress(&vec![b' '; 1 << 20]).repeat(51);
     let origin = ScriptedOrigin::start(move |request, out| {
         let body: &[u8] = match request.target.as_str() {
             "/small.xml.gz" => &small,

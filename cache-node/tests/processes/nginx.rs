@@ -239,7 +239,8 @@ fn compare(client: &mut Client, page: &Page) -> io::Result<u64> {
 /// Checks that a range in the middle of a large page has the correct bytes.
 fn check_range(client: &mut Client, page: &Page) {
     let length = fs::metadata(&page.file).unwrap().len();
-    let (first, last) = (length / 2, length / 2 + 999);
+    let first = length / 2;
+    let last = length / 2 + 999;
     let range = format!("bytes={first}-{last}");
     let reply = client.request("GET", &page.target, &[("Range", &range)]).unwrap();
     assert_eq!(reply.head.status, 206);
@@ -300,7 +301,8 @@ impl Nginx {
 
     /// Like [`Self::start`], with more directives.
     pub(crate) fn start_with(folder: &Path, tree: &Path, more: &str) -> Self {
-        let (tree, large) = (tree.display(), folder.join("large"));
+        let tree = tree.display();
+        let large = folder.join("large");
         let large = large.display();
         Self::start_with_locations(
             "",

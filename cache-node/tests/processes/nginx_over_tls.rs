@@ -17,7 +17,8 @@ const LENGTH: usize = 200_000;
 /// Starts nginx on `localhost`, and writes its certificate to `origin.pem` in `folder`.
 fn start_nginx(folder: &Path, options: &str, limits: &str) -> Nginx {
     let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
-    let (certificate, key) = (folder.join("origin.pem"), folder.join("origin.key"));
+    let certificate = folder.join("origin.pem");
+    let key = folder.join("origin.key");
     fs::write(&certificate, made.cert.pem()).unwrap();
     fs::write(&key, made.signing_key.serialize_pem()).unwrap();
     let page = folder.join("page");

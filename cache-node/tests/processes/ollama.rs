@@ -94,7 +94,8 @@ fn a_model_outlasts_its_registry_until_it_is_purged_by_name() {
 
 #[test]
 fn a_prefetch_after_a_purge_of_shared_blobs_prepares_for_an_outage() {
-    let (cluster, is_down) = (share_cluster(2), Arc::new(AtomicBool::new(false)));
+    let cluster = share_cluster(2);
+    let is_down = Arc::new(AtomicBool::new(false));
     let registry = start_registry(Arc::clone(&is_down));
     let site = cluster
         .add_site_with(registry.url(), json!({ "preset": "ollama", "follow": ["cdn.test"] }));
@@ -104,7 +105,8 @@ fn a_prefetch_after_a_purge_of_shared_blobs_prepares_for_an_outage() {
     }
     is_down.store(true, Ordering::Relaxed);
     // Another identity has no remembered permission.
-    let (blob, token) = (format!("{BLOBS}{}", digest(WEIGHTS)), [("authorization", "Bearer new")]);
+    let blob = format!("{BLOBS}{}", digest(WEIGHTS));
+    let token = [("authorization", "Bearer new")];
     until("the blob", DEADLINE, || {
         site.edge(1).request("GET", &blob, &token).ok().filter(|it| it.body == WEIGHTS)
     });

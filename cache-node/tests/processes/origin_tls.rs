@@ -25,7 +25,8 @@ pub(crate) fn write_certificate(folder: &Path, name: &str, host: &str) {
 fn each_site_connects_with_its_own_tls_settings() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
-    let (folder, at) = (folder.path(), folder.path().display());
+    let at = folder.path().display();
+    let folder = folder.path();
     write_certificate(folder, "origin", "origin.test");
     write_certificate(folder, "ann", "ann.test");
     let locations = format!(
@@ -41,7 +42,9 @@ fn each_site_connects_with_its_own_tls_settings() {
         let reply = Client::for_host(cluster.edge_url(0), host).get("/").unwrap();
         String::from_utf8_lossy(&reply.body).lines().next().unwrap_or_default().to_owned()
     };
-    let (ca, name, refused) = ("origin.pem", "origin.test", "502 Bad Gateway: origin unreachable");
+    let ca = "origin.pem";
+    let name = "origin.test";
+    let refused = "502 Bad Gateway: origin unreachable";
     let ann =
         json!({ "ca": ca, "server_name": name, "client_cert": "ann.pem", "client_key": "ann.key" });
     for (site, tls, http2, expected) in [
@@ -85,7 +88,8 @@ fn each_site_connects_with_its_own_tls_settings() {
 fn certificates_with_the_defaults_of_openssl_are_accepted() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
-    let (folder, at) = (folder.path(), folder.path().display());
+    let at = folder.path().display();
+    let folder = folder.path();
     let request = "req -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
     let address = "-addext subjectAltName=IP:127.0.0.1";
     // The origin's certificate is marked as a CA. Before OpenSSL 3.2, the client's has version 1.

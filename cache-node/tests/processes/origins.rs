@@ -70,7 +70,8 @@ fn a_truncated_body_fails_the_response_and_is_not_stored() {
 /// Asserts that the client sees the failure, as a 502 or as a truncated body.
 fn assert_fails(client: &mut Client, target: &str) {
     if let Ok(reply) = client.get(target) {
-        let (status, length) = (reply.head.status, reply.body.len());
+        let status = reply.head.status;
+        let length = reply.body.len();
         assert_eq!(status, 502, "{target}: {length} bytes looked like a whole body");
     }
 }
@@ -141,8 +142,8 @@ fn stale_responses_are_counted_by_reason() {
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
     let cluster = small_cluster(&folder, origin.url()).start();
-    let (refreshed, plain) =
-        ("/o/10/a?cc=max-age=2,stale-while-revalidate=600", "/o/10/b?cc=max-age=2");
+    let refreshed = "/o/10/a?cc=max-age=2,stale-while-revalidate=600";
+    let plain = "/o/10/b?cc=max-age=2";
     for (reason, target, headers) in
         [("revalidating", refreshed, &[][..]), ("client", plain, &[("cache-control", "max-stale")])]
     {

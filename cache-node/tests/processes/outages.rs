@@ -89,7 +89,8 @@ fn await_expiry() {
 
 #[test]
 fn presets_keep_serving_when_their_upstreams_fail() {
-    let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
+    let _turn = turn();
+    let folder = tempfile::tempdir().unwrap();
     let unused = ScriptedOrigin::start(|asked, out| answer(asked, out, 404, "X-Why: unused", b""));
     let setup =
         ClusterSetup::new(folder.path(), unused.url()).members(1, 2).flags(&["--host", "a.test"]);
@@ -209,7 +210,8 @@ fn pull_image(
 fn public_images_stay_available_and_private_ones_closed(cluster: &Cluster) {
     let is_closed = Arc::new(AtomicBool::new(false));
     let has_tokens = Arc::new(AtomicBool::new(true));
-    let (own, own_tokens) = (Arc::clone(&is_closed), Arc::clone(&has_tokens));
+    let own = Arc::clone(&is_closed);
+    let own_tokens = Arc::clone(&has_tokens);
     let mirror = PresetMirror::start(cluster, "registry", json!({}), move |asked, out| {
         answer_as_registry(
             asked,
@@ -261,8 +263,10 @@ fn public_images_stay_available_and_private_ones_closed(cluster: &Cluster) {
                 [200; 3],
                 "{failure}"
             );
-            for name in ["closing", "private"].iter().filter(|_| failure != HANGS) {
-                assert_eq!(pull(node, name, &[]), [failure; 3], "{name}");
+            if failure != HANGS {
+                for name in ["closing", "private"].iter() {
+                    assert_eq!(pull(node, name, &[]), [failure; 3], "{name}");
+                }
             }
         }
     }
@@ -280,7 +284,8 @@ fn login_pages_close_public_images_and_objects(cluster: &Cluster) {
     let mirror = PresetMirror::start(cluster, "closing", site, move |asked, out| {
         let page =
             PAGES.iter().enumerate().find(|it| asked.target.contains(&format!("/p{}", it.0)));
-        match page.filter(|_| own.load(Ordering::Relaxed)) {
+        let page = if own.load(Ordering::Relaxed) { page } else { None };
+        match page {
             Some((_, lines)) => answer(asked, out, 200, lines, b"please log in"),
             // Like nginx, when it compresses.
             None if asked.head.contains("gzip") => answer(asked, out, 200, "ETag: W/\"1\"", b"zip"),

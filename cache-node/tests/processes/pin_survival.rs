@@ -173,7 +173,8 @@ fn a_flood_of_writes_removes_only_the_purged_pins_of_an_absent_node() {
     });
     site.fail_origin();
     drop(other);
-    let (keeper, _other) = (site.cluster.revive("node-1"), site.cluster.revive("node-0"));
+    let keeper = site.cluster.revive("node-1");
+    let _other = site.cluster.revive("node-0");
     let check = || {
         for node in [1, 0] {
             let served =
@@ -304,8 +305,8 @@ fn the_saved_file_restores_pins_to_a_cluster_without_any_data() {
     let site = PinnedSite::start(1, 2);
     site.pin(LARGE, "2");
     site.wait_until_saved("node-0", 1);
-    let (members, file) =
-        (["super-0", "node-0", "node-1"], site.cluster.member_data("node-0").join("pins"));
+    let members = ["super-0", "node-0", "node-1"];
+    let file = site.cluster.member_data("node-0").join("pins");
     let backup = fs::read(&file).unwrap();
     for member in members {
         site.cluster.kill(member);

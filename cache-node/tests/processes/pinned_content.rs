@@ -191,7 +191,8 @@ fn start_registry(cluster: &Cluster, layer: &[u8]) -> PinnedUpstream {
 fn a_node_that_was_away_serves_a_pinned_image_by_its_tag() {
     let cluster = reserve_cluster(2);
     let layer = generate_bytes(1, 700_000);
-    let (registry, manifest) = (start_registry(&cluster, &layer), describe_image(&layer));
+    let registry = start_registry(&cluster, &layer);
+    let manifest = describe_image(&layer);
     cluster.stop_member("node-1");
     let pin = registry.pin(&cluster, json!({ "name": registry.name_image("open/app:1") }));
     let digest = format!("sha256:{}", sha256(&manifest));
@@ -258,7 +259,8 @@ fn an_image_that_turns_private_is_not_served_in_a_later_outage() {
 #[test]
 fn a_private_image_stays_closed_unless_its_pin_opens_it() {
     let cluster = share_cluster(2);
-    let (registry, unpinned) = (start_registry(&cluster, b"layer"), start_registry(&cluster, b""));
+    let registry = start_registry(&cluster, b"layer");
+    let unpinned = start_registry(&cluster, b"");
     let login = json!({ "user": "ann", "password": "secret" });
     registry.pin(&cluster, json!({ "name": registry.name_image("team/closed:1"), "login": login }));
     registry.pin(
@@ -434,12 +436,15 @@ fn a_cached_error_does_not_hide_a_pin() {
 
 #[test]
 fn a_pinned_object_in_parts_outlasts_a_flood() {
-    let (_turn, folder, origin) = (turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let _turn = turn();
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
     let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, 1);
     let cluster = setup.flags(&["--store-budget", "20MiB"]).start();
-    let (large, unpinned) = ("/o/9000000/large", "/o/1000000/unpinned");
+    let large = "/o/9000000/large";
+    let unpinned = "/o/1000000/unpinned";
     let get = |target: &str, range: &str| {
-        let headers = Some(("range", range)).filter(|_| !range.is_empty());
+        let headers = if range.is_empty() { None } else { Some(("range", range)) };
         cluster.edge(0).request("GET", target, headers.as_slice()).unwrap()
     };
     // A request for a range makes the node store the object in parts.

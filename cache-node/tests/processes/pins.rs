@@ -32,7 +32,8 @@ fn start_pages(held: usize, gate: OriginGate) -> ScriptedOrigin {
     ScriptedOrigin::start(move |request, out| {
         let name = &request.target[1..];
         let body = if let Some(count) = name.strip_suffix(".xml") {
-            let (mut urls, host) = (String::new(), out.local_addr()?);
+            let mut urls = String::new();
+            let host = out.local_addr()?;
             for page in 0..count.parse().unwrap_or(0) {
                 write!(urls, "<url><loc>http://{host}/{page}</loc></url>").unwrap();
             }
@@ -96,7 +97,8 @@ fn except(node: &str) -> Vec<&'static str> {
 #[test]
 fn lost_copies_are_replaced_without_the_origin_or_reported() {
     let _turn = turn();
-    let (folder, origin) = (tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
     let cluster = start(&folder, origin.url());
     let restart = |node| (node, cluster.restart_with(node, "cluster", "repair_after = \"1s\""));
     let mut running = HashMap::from(NODES.map(restart));
@@ -122,7 +124,9 @@ fn lost_copies_are_replaced_without_the_origin_or_reported() {
 
 #[test]
 fn a_cordoned_node_hands_over_but_stays_ready_and_a_lost_one_is_replaced_at_once() {
-    let (_turn, folder, origin) = (turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let _turn = turn();
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
     let cluster = start(&folder, origin.url());
     read_report(&pin(&cluster, TARGET, &["--id", "a"]));
     drop(origin);
@@ -148,11 +152,14 @@ fn a_cordoned_node_hands_over_but_stays_ready_and_a_lost_one_is_replaced_at_once
 
 #[test]
 fn a_node_that_is_the_last_to_see_the_end_of_its_cordon_gets_its_copy_back() {
-    let (_turn, folder, origin) = (turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let _turn = turn();
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
     let cluster = start(&folder, origin.url());
     read_report(&pin(&cluster, TARGET, &["--id", "a"]));
     let keeper = wait_for_bodies(&cluster, &NODES, 2)[0];
-    let (file, seeds) = (cluster.config_file(keeper), "super_nodes = [\"127.0.0.1:");
+    let file = cluster.config_file(keeper);
+    let seeds = "super_nodes = [\"127.0.0.1:";
     let config = fs::read_to_string(&file).unwrap();
     let (before, after) = config.split_once(seeds).unwrap();
     link::start(after.split('"').next().unwrap().parse().unwrap(), Duration::from_millis(700));
@@ -168,7 +175,9 @@ fn a_node_that_is_the_last_to_see_the_end_of_its_cordon_gets_its_copy_back() {
 
 #[test]
 fn the_only_copy_outlives_nodes_that_are_cordoned_and_killed_in_turn() {
-    let (_turn, folder, origin) = (turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let _turn = turn();
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
     let cluster = start(&folder, origin.url());
     read_report(&pin(&cluster, TARGET, &["--id", "a", "--copies", "1"]));
     drop(origin);
@@ -186,7 +195,8 @@ fn the_only_copy_outlives_nodes_that_are_cordoned_and_killed_in_turn() {
 
 #[test]
 fn every_object_has_a_copy_in_each_zone() {
-    let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
+    let _turn = turn();
+    let folder = tempfile::tempdir().unwrap();
     let origin = start_pages(usize::MAX, OriginGate::default());
     let cluster = start(&folder, origin.url());
     let name = format!("sitemap:{}/10.xml", origin.url());
@@ -202,7 +212,8 @@ fn every_object_has_a_copy_in_each_zone() {
 #[test]
 fn drain_moves_the_only_copy_and_unpin_releases_it() {
     let _turn = turn();
-    let (folder, origin) = (tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
     let cluster = start(&folder, origin.url());
     read_report(&pin(&cluster, TARGET, &["--id", "a", "--copies", "3"]));
     wait_for_bodies(&cluster, &NODES, 3);
@@ -224,7 +235,8 @@ fn drain_moves_the_only_copy_and_unpin_releases_it() {
 #[test]
 fn refused_and_failed_pins_keep_nothing() {
     let _turn = turn();
-    let (folder, origin) = (tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
     let cluster = start(&folder, origin.url());
     for (flags, words) in [
         (["--copies", "4"], "copies is 4, and 3 nodes can keep pins"),
@@ -250,7 +262,8 @@ fn refused_and_failed_pins_keep_nothing() {
 #[test]
 fn pin_that_fits_the_quota_but_not_the_nodes_keeps_nothing() {
     let _turn = turn();
-    let (folder, origin) = (tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
     let cluster = start(&folder, origin.url());
     read_report(&pin(&cluster, "/o/7000000/large", &["--id", "a", "--copies", "2"]));
     wait_for_bodies(&cluster, &NODES, 20);
@@ -271,7 +284,8 @@ fn pin_that_fits_the_quota_but_not_the_nodes_keeps_nothing() {
 
 #[test]
 fn pin_outgrows_the_store_of_its_builder_and_fails_when_that_node_dies() {
-    let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
+    let _turn = turn();
+    let folder = tempfile::tempdir().unwrap();
     let gate = OriginGate::default();
     let origin = start_pages(26, gate.clone());
     let cluster = start(&folder, origin.url());
@@ -302,7 +316,8 @@ fn pin_outgrows_the_store_of_its_builder_and_fails_when_that_node_dies() {
 #[test]
 fn purge_wins_over_older_pins_only() {
     let _turn = turn();
-    let (folder, origin) = (tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
     let cluster = start(&folder, origin.url());
     let purge = |arguments: &[&str]| {
         read_report(
@@ -328,7 +343,8 @@ fn purge_wins_over_older_pins_only() {
 #[test]
 fn purge_marks_a_pin_whose_keeper_was_down() {
     let _turn = turn();
-    let (folder, origin) = (tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
     let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, 2);
     let cluster = setup.flags(&["--store-budget", "16MiB"]).start();
     let _other = cluster.restart_with("node-0", "store", "pin_percent = 0");
@@ -347,7 +363,8 @@ fn purge_marks_a_pin_whose_keeper_was_down() {
 #[test]
 fn damaged_copy_is_found_and_replaced() {
     let _turn = turn();
-    let (folder, origin) = (tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
     let cluster = start(&folder, origin.url());
     read_report(&pin(&cluster, TARGET, &["--id", "a", "--copies", "3"]));
     cluster.stop_member("node-1");
@@ -373,7 +390,8 @@ fn damaged_copy_is_found_and_replaced() {
 #[test]
 fn tokens_reach_only_the_pins_of_their_sites() {
     let _turn = turn();
-    let (folder, origin) = (tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
     let site = cluster.add_site(origin.url());
     cluster.stop_member("node-0");
@@ -393,7 +411,8 @@ fn tokens_reach_only_the_pins_of_their_sites() {
         command.args(["--json", "--admin", cluster.admin_url("node-0"), "--token-file"]);
         run(command.arg(folder.path().join(token)))
     };
-    let (inside, outside) = (format!("http://{}.test/o/9/a", site.name()), url(&cluster, "/o/9/b"));
+    let inside = format!("http://{}.test/o/9/a", site.name());
+    let outside = url(&cluster, "/o/9/b");
     read_report(&pin(&cluster, "/o/9/c", &["--id", "foreign"]));
 
     let refused: [(&str, &[&str], &str); 8] = [

@@ -40,7 +40,8 @@ fn scale(count: usize) -> usize {
 
 /// `/index.xml` lists the sitemaps `/maps/FIRST`. Every other path has 1 KiB.
 fn create_body(path: &str) -> String {
-    let (mut body, objects) = (String::new(), scale(OBJECTS));
+    let mut body = String::new();
+    let objects = scale(OBJECTS);
     if path == "/index.xml" {
         for first in (0..objects).step_by(URLS_PER_SITEMAP) {
             write!(body, "<sitemap><loc>http://{{host}}/maps/{first}</loc></sitemap>").unwrap();
@@ -58,7 +59,8 @@ fn create_body(path: &str) -> String {
 /// Unlike the scripted origin, this one does not search its earlier requests.
 fn serve(mut stream: TcpStream) -> std::io::Result<()> {
     stream.set_nodelay(true)?;
-    let (mut path, mut host) = (String::new(), String::new());
+    let mut path = String::new();
+    let mut host = String::new();
     for line in BufReader::new(stream.try_clone()?).lines() {
         let line = line?.to_lowercase();
         match line.split(' ').collect::<Vec<_>>()[..] {
@@ -105,7 +107,8 @@ fn measure_step(members: &Members, what: &str, step: impl FnOnce()) {
     step();
     let mut line = format!("{what}: {:.2} s", start.elapsed().as_secs_f64());
     for ((name, pid), before) in members.iter().zip(before) {
-        let (seconds, [resident, peak]) = (read_cpu_seconds(*pid) - before, read_memory(*pid));
+        let seconds = read_cpu_seconds(*pid) - before;
+        let [resident, peak] = read_memory(*pid);
         write!(line, "; {name} {seconds:.1} s CPU, {resident} MiB (peak {peak})").unwrap();
     }
     println!("{line}");
@@ -138,7 +141,8 @@ fn wait_for_pin(cluster: &Cluster, id: &str) -> Value {
 
 /// Measures `pin`, and then the life of its pins.
 fn measure(pin: impl FnOnce(&Cluster, &Site, &Members)) {
-    let (_turn, folder) = (whole_turn(), tempfile::tempdir().unwrap());
+    let _turn = whole_turn();
+    let folder = tempfile::tempdir().unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let origin = format!("http://{}", listener.local_addr().unwrap());
     thread::spawn(move || {
@@ -167,7 +171,8 @@ fn measure(pin: impl FnOnce(&Cluster, &Site, &Members)) {
     let rest = REST * scale(100) as u32 / 100;
     measure_step(&members, "at rest", || thread::sleep(rest));
 
-    let (left, pinned_bytes) = (&members[..3], sum_pinned_bytes(&cluster, &members));
+    let left = &members[..3];
+    let pinned_bytes = sum_pinned_bytes(&cluster, &members);
     measure_step(left, "repair after node-2 is killed", || {
         cluster.kill("node-2");
         until("the copies are replaced", DEADLINE, || {

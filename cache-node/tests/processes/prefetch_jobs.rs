@@ -51,7 +51,8 @@ fn start_prefetch(cluster: &Cluster, urls: &[String], log: &str) -> Process {
 
 #[test]
 fn a_cancelled_prefetch_stops_the_downloads_that_no_client_reads() {
-    let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
+    let _turn = turn();
+    let folder = tempfile::tempdir().unwrap();
     let (origin, sending) = start_slow_origin();
     let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, 2);
     let cluster = setup.flags(&["--site", "digests=true", "--store-budget", "1GiB"]).start();
@@ -60,8 +61,11 @@ fn a_cancelled_prefetch_stops_the_downloads_that_no_client_reads() {
     let urls = targets.map(|target| format!("{}{target}", cluster.edge_url(0)));
     let mut command = start_prefetch(&cluster, &urls, "interrupted.log");
     until("the downloads run", DEADLINE, || (sending.lock().unwrap().len() == 3).then_some(()));
-    let (received, leaves) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicBool::new(false)));
-    let (mut client, counter, must_leave) = (cluster.edge(1), received.clone(), leaves.clone());
+    let received = Arc::new(AtomicUsize::new(0));
+    let leaves = Arc::new(AtomicBool::new(false));
+    let mut client = cluster.edge(1);
+    let counter = received.clone();
+    let must_leave = leaves.clone();
     let reader = thread::spawn(move || {
         drop(client.stream("GET", "/read", &[], &mut |piece| {
             counter.fetch_add(piece.len(), Ordering::Relaxed);
@@ -76,7 +80,8 @@ fn a_cancelled_prefetch_stops_the_downloads_that_no_client_reads() {
     kill_process(Pid::from_raw(command.pid() as i32).unwrap(), Signal::INT).unwrap();
     assert_eq!(command.wait(DEADLINE).code(), Some(1));
     let list = run_json(&cluster, "super-0", &["--list"]);
-    let (listed, id) = (&list["prefetches"][0], list["prefetches"][0]["id"].as_str().unwrap());
+    let listed = &list["prefetches"][0];
+    let id = list["prefetches"][0]["id"].as_str().unwrap();
     assert!(command.log().contains(&format!("shoal prefetch --cancel {id}")), "{}", command.log());
     assert_eq!((&listed["node"], &listed["finished"]), (&json!("node-0"), &json!(false)));
     let table = cluster.control("node-1", &["prefetch", "--list"]).output;
@@ -99,7 +104,8 @@ fn a_cancelled_prefetch_stops_the_downloads_that_no_client_reads() {
 
 #[test]
 fn a_token_lists_and_cancels_only_the_prefetches_that_it_covers() {
-    let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
+    let _turn = turn();
+    let folder = tempfile::tempdir().unwrap();
     let (origin, sending) = start_slow_origin();
     let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, 2);
     let cluster = setup.flags(&["--host", "a.test", "--store-budget", "1GiB"]).start();

@@ -76,7 +76,8 @@ impl PrivateSite {
     }
 
     fn start_nodes(nodes: usize, origin: &ScriptedOrigin, settings: &[&str]) -> Self {
-        let (turn, folder) = (turn(), tempfile::tempdir().unwrap());
+        let turn = turn();
+        let folder = tempfile::tempdir().unwrap();
         let secrets = folder.path().join("secrets");
         fs::create_dir(&secrets).unwrap();
         fs::write(secrets.join("site"), "site-secret").unwrap();
@@ -298,7 +299,8 @@ fn content_with_a_digest_is_verified_although_a_range_came_first() {
     let good = generate_bytes(0, 9 << 20);
     let lines =
         format!("Cache-Control: max-age=600\r\nETag: \"1\"\r\nX-Linked-Etag: \"{}\"", hex(&good));
-    let (right, wrong) = (good.clone(), [&[!good[0]], &good[1..]].concat());
+    let right = good.clone();
+    let wrong = [&[!good[0]], &good[1..]].concat();
     let origin = ScriptedOrigin::start(move |asked, out| match asked.target.as_str() {
         "/right" => file(asked, out, &lines, &right),
         "/wrong" => file(asked, out, &lines, &wrong),

@@ -142,7 +142,8 @@ fn after_a_purge_no_node_serves_the_old_version() {
     let readers = Readers::new();
     thread::scope(|scope| {
         for reader in 0..2 * NODES {
-            let (readers, cluster) = (&readers, &cluster);
+            let readers = &readers;
+            let cluster = &cluster;
             scope.spawn(move || {
                 let read = std::panic::AssertUnwindSafe(|| readers.read(cluster, reader));
                 let read = std::panic::catch_unwind(read);
@@ -254,11 +255,13 @@ fn a_purge_without_an_authorised_token_is_refused() {
     let _node = cluster.revive("node-0");
 
     let url = |path: &str| format!("{}{path}", cluster.edge_url(0));
-    let (inside, outside) = (url("/a/one"), url("/b/one"));
+    let inside = url("/a/one");
+    let outside = url("/b/one");
     for target in ["/a/one", "/b/one"] {
         cluster.edge(0).get(target).unwrap();
     }
-    let (limited, reader) = (secret("limited"), secret("reader"));
+    let limited = secret("limited");
+    let reader = secret("reader");
     let under = url("/b/");
     let refused: [(&str, &[&str], &str); 8] = [
         ("", &[&inside], "call has no token"),

@@ -58,8 +58,10 @@ struct RangeOrigin {
 
 impl RangeOrigin {
     fn start(behaviour: RangeBehaviour, length: usize) -> Self {
-        let (sent, version) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU8::new(1)));
-        let (counted, now) = (sent.clone(), version.clone());
+        let sent = Arc::new(AtomicU64::new(0));
+        let version = Arc::new(AtomicU8::new(1));
+        let counted = sent.clone();
+        let now = version.clone();
         let bodies = [body(1, length), body(2, length)];
         let withholds_second_part = Arc::new(AtomicBool::new(false));
         let withholds = withholds_second_part.clone();
@@ -104,7 +106,7 @@ impl RangeBehaviour {
             Self::NoValidator => String::new(),
             _ => format!("etag: \"v{version}\"\r\n"),
         };
-        let ranged = request.range.filter(|_| self != Self::IgnoresRange);
+        let ranged = if self != Self::IgnoresRange { request.range } else { None };
         let mut fresh = "cache-control: max-age=3600\r\n";
         let Some((first, last)) = ranged else {
             let head = format!("HTTP/1.1 200 OK\r\ncontent-length: {length}\r\n{tag}{fresh}\r\n");
@@ -403,7 +405,8 @@ fn with_parts_off_objects_are_filled_whole() {
 fn parts_of_two_versions_are_never_mixed() {
     let cluster = share_cluster(2);
     let (origin, site, _) = &add_origin(&cluster, LARGE, json!({}));
-    let (old, new) = (body(1, LARGE), body(2, LARGE));
+    let old = body(1, LARGE);
+    let new = body(2, LARGE);
     assert_range(site, 0, 5 * MIB..6 * MIB, &old);
     assert_range(site, 1, 6 * MIB..7 * MIB, &old);
     origin.version.store(2, Ordering::Relaxed);
@@ -451,9 +454,11 @@ fn a_purge_reaches_every_part() {
 #[test]
 fn a_large_object_is_partly_evicted_and_refilled_on_request() {
     let _turn = turn();
-    let (large, small) = (body(1, 70 * MIB), body(2, 3 * MIB));
+    let large = body(1, 70 * MIB);
+    let small = body(2, 3 * MIB);
     let sent = Arc::new(AtomicU64::new(0));
-    let (bodies, counted) = ([large.clone(), small.clone()], sent.clone());
+    let bodies = [large.clone(), small.clone()];
+    let counted = sent.clone();
     let origin = ScriptedOrigin::start(move |asked, out| {
         let whole = &bodies[usize::from(asked.target != "/o")];
         RangeBehaviour::Correct.answer(asked, 1, whole, out, &counted)

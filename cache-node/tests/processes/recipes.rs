@@ -163,7 +163,8 @@ fn check_static_site(cluster: &Cluster) {
     assert_eq!((failed.head.status, text(&failed)), (502, "<h1>We will be back soon</h1>"));
 
     // A purge that overtakes the fill would leave no stale copy.
-    let (page, before_outage) = (site.get("/a.html", &[]), site.get_hit("/outage.html", &[]));
+    let page = site.get("/a.html", &[]);
+    let before_outage = site.get_hit("/outage.html", &[]);
     let purged = cluster.control("node-0", &["purge", "--site", "www", "--soft", "--yes"]);
     assert_eq!(purged.code, Some(0), "{}", purged.errors);
     assert_ne!(text(&site.get("/a.html", &[])), text(&page));
@@ -264,7 +265,8 @@ fn recipes_for_logins_and_wordpress_work() {
 #[test]
 fn recipe_for_live_video_works() {
     let _turn = turn();
-    let (folder, secrets) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let folder = tempfile::tempdir().unwrap();
+    let secrets = tempfile::tempdir().unwrap();
     fs::write(secrets.path().join("video-1"), "MDEyMzQ1Njc4OWFiY2RlZg==\n").unwrap();
     let origin = ScriptedOrigin::start(|request, out| match request.target.as_str() {
         "/live/2.ts" if request.earlier_requests == 0 => echo(request, out, 404, ""),

@@ -33,7 +33,8 @@ fn answer(
     lines: &str,
     body: &[u8],
 ) -> io::Result<AfterReply> {
-    let (status, range, body) = match request.range.filter(|_| status == 200) {
+    let honoured_range = if status == 200 { request.range } else { None };
+    let (status, range, body) = match honoured_range {
         Some((first, last)) => {
             let last = last.min(body.len() - 1);
             (
@@ -72,7 +73,8 @@ fn start_registry(name: &'static str, user: Option<&'static str>) -> ScriptedOri
         if let Some((status, lines, body)) = registry.intercept(request, user.is_none()) {
             return answer(request, out, status, &lines, &body);
         }
-        let (body, tag) = (manifest(name), digest(&manifest(name)));
+        let body = manifest(name);
+        let tag = digest(&manifest(name));
         match request.target.rsplit('/').next().unwrap() {
             "list" => {
                 let link = "link: </v2/app/tags/list?last=1>; rel=\"next\"\r\n";
@@ -121,7 +123,8 @@ impl MirrorFixture<'_> {
 fn a_mirror_works_with_real_registries_and_clients() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
-    let (folder, unused) = (folder.path(), start_registry("unused", None));
+    let folder = folder.path();
+    let unused = start_registry("unused", None);
     let setup = ClusterSetup::new(&folder.join("cluster"), unused.url()).members(1, 2);
     let setup = setup.variable("SHOAL_SECRETS_DIR", folder.to_str().unwrap());
     let bench = MirrorFixture { cluster: &setup.flags(&["--host", "a.test"]).start(), folder };
@@ -333,7 +336,8 @@ fn a_copy_serves_its_client_after_a_cancelled_pull(bench: &MirrorFixture<'_>) {
     });
     bench.add("cancelled", &registry, &json!({}));
     let path = format!("/v2/app/blobs/{}", digest(&LAYER));
-    let (target, mut received) = (format!("{path}?ns=own.test"), 0);
+    let target = format!("{path}?ns=own.test");
+    let mut received = 0;
     let mut first = Client::for_host(bench.cluster.edge_url(0), "cancelled");
     let cancelled = first.stream("GET", &target, &[], &mut |piece| {
         received += piece.len();

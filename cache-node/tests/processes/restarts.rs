@@ -97,7 +97,8 @@ fn copies_on_a_lost_node_are_recreated() {
     let origin = Origin::start(&[]);
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 3).start();
     let with_fast_repair = |node| cluster.restart_with(node, "cluster", "repair_after = \"1s\"");
-    let (first, _second) = (with_fast_repair("node-1"), with_fast_repair("node-2"));
+    let first = with_fast_repair("node-1");
+    let _second = with_fast_repair("node-2");
     let targets: Vec<_> =
         (0..24).map(|i| format!("/o/{}/lost-{i}", [700, 70_000, 1_500_000][i % 3])).collect();
     let bodies: Vec<_> = targets.iter().map(|target| fetch_body(&cluster, 1, target)).collect();
@@ -251,7 +252,8 @@ fn shoal_up_fails_once_no_member_runs_any_more() {
 
     drop(by_hand);
     assert_eq!(cluster.up().wait(SETTLE_DEADLINE).code(), Some(1));
-    let (errors, logs) = (cluster.up().log_tail(), cluster.data_dir().join("logs"));
+    let errors = cluster.up().log_tail();
+    let logs = cluster.data_dir().join("logs");
     assert!(errors.contains("all members have ended"), "{errors}");
     assert!(errors.contains(&format!("logs are in {}", logs.display())), "{errors}");
 }

@@ -18,7 +18,8 @@ fn take_snapshot(cluster: &Cluster, name: &str) {
     until("the history has begun", DEADLINE, || {
         (cluster.control(name, &["history"]).code == Some(0)).then_some(())
     });
-    let (_paused, data) = (cluster.pause(name), cluster.member_data(name));
+    let _paused = cluster.pause(name);
+    let data = cluster.member_data(name);
     let copied = run(Command::new("cp").arg("-a").arg(&data).arg(data.with_extension("snapshot")));
     assert_eq!(copied.code, Some(0), "{}", copied.errors);
 }
@@ -59,7 +60,8 @@ fn set_lifetime(cluster: &Cluster, node: &str, site: &str, seconds: u32) {
 #[test]
 fn a_restored_follower_catches_up() {
     let _turn = turn();
-    let (folder, origin) = (tempfile::tempdir().unwrap(), VersionedOrigin::start());
+    let folder = tempfile::tempdir().unwrap();
+    let origin = VersionedOrigin::start();
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(3, 1).start();
     let follower = list_others(await_leader(&cluster, &SUPER_NODES))[0];
     take_snapshot(&cluster, follower);
@@ -75,7 +77,8 @@ fn a_restored_follower_catches_up() {
 #[test]
 fn a_restored_tier_is_noticed_after_its_log_has_grown_and_the_named_command_recovers_it() {
     let _turn = turn();
-    let (folder, origin) = (tempfile::tempdir().unwrap(), VersionedOrigin::start());
+    let folder = tempfile::tempdir().unwrap();
+    let origin = VersionedOrigin::start();
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
     await_purge(&cluster, &origin);
     take_snapshot(&cluster, "super-0");
@@ -111,7 +114,8 @@ fn a_restored_tier_is_noticed_after_its_log_has_grown_and_the_named_command_reco
 
     drop(restored);
     recover_tier(&cluster);
-    let (version, _recovered) = (origin.change(), cluster.revive("super-0"));
+    let version = origin.change();
+    let _recovered = cluster.revive("super-0");
     cluster.until_ready("node-0");
     let served = parse_version(&cluster.edge(0).get("/a").unwrap().body);
     assert_eq!(served, version, "a node may have missed the lost purges, so it validates");
@@ -125,7 +129,8 @@ fn a_restored_tier_is_noticed_after_its_log_has_grown_and_the_named_command_reco
 #[test]
 fn returning_nodes_restore_the_newest_sites_except_one_that_was_set_again() {
     let _turn = turn();
-    let (folder, origin) = (tempfile::tempdir().unwrap(), VersionedOrigin::start());
+    let folder = tempfile::tempdir().unwrap();
+    let origin = VersionedOrigin::start();
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 2).start();
     let kept = serde_json::json!({ "hosts": ["kept.test"], "origin": origin.url() });
     let set = || cluster.call("super-0", "PUT", "/v1/sites/kept", &kept)["revision"].clone();

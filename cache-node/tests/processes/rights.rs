@@ -112,12 +112,14 @@ impl AuthenticatingOrigin {
              Content-Length: {}\r\n\r\n",
             bytes.len()
         )?;
-        for piece in bytes.chunks(64 * 1024).filter(|_| !head) {
-            if pause_ms > 0 {
-                thread::sleep(Duration::from_millis(5));
+        if !head {
+            for piece in bytes.chunks(64 * 1024) {
+                if pause_ms > 0 {
+                    thread::sleep(Duration::from_millis(5));
+                }
+                out.write_all(piece)?;
+                self.sent.fetch_add(piece.len(), Ordering::Relaxed);
             }
-            out.write_all(piece)?;
-            self.sent.fetch_add(piece.len(), Ordering::Relaxed);
         }
         Ok(AfterReply::Keep)
     }
@@ -133,7 +135,8 @@ struct RightsFixture {
 
 impl RightsFixture {
     fn start(cluster: ClusterGuard, unreachable: &str, mut keys: Value) -> Self {
-        let (users, whole) = (Arc::new(AuthenticatingOrigin::default()), content());
+        let users = Arc::new(AuthenticatingOrigin::default());
+        let whole = content();
         let shared_users = Arc::clone(&users);
         let origin =
             ScriptedOrigin::start(move |asked, out| shared_users.answer(&whole, asked, out));
@@ -355,7 +358,8 @@ fn ranges_of_a_layer_cost_its_bytes_once() {
     let share = 3 * MIB;
     thread::scope(|scope| {
         for first in (0..LENGTH).step_by(share) {
-            let (blob, whole) = (&blob, &whole);
+            let blob = &blob;
+            let whole = &whole;
             scope.spawn(move || {
                 let count = share.min(LENGTH - first);
                 assert!(read_part(site.edge(0), blob, first, count) == whole[first..first + count]);

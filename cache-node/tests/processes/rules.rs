@@ -246,7 +246,8 @@ fn large_origin(whole: Vec<u8>) -> ScriptedOrigin {
     ScriptedOrigin::start(move |request, out: &mut TcpStream| {
         let more = "ETag: \"1\"\r\nSet-Cookie: a=1\r\nX-Inner: 1\r\nX-Keys: one, two\r\n";
         let (first, last) = request.range.unwrap_or((0, usize::MAX));
-        let (last, length) = (last.min(whole.len() - 1), whole.len());
+        let last = last.min(whole.len() - 1);
+        let length = whole.len();
         let range = format!("Content-Range: bytes {first}-{last}/{length}\r\n");
         let (status, range) = match request.range {
             Some(_) => ("206 Partial Content", range),

@@ -135,7 +135,8 @@ fn commands_explain_damaged_files_and_never_show_them() {
     let file = folder.path().join("given.pem");
     let path = file.to_str().unwrap();
     let origin = Origin::start(&[]);
-    let (http, https) = (origin.url(), origin.url().replace("http://", "https://"));
+    let http = origin.url();
+    let https = origin.url().replace("http://", "https://");
     let load = ["run", "--edge", http, "--duration", "1s", "--rate", "1"];
     let purges = ["--purge-every", "1s", "--origin", http, "--admins", http];
     let loadtest = |more: &[&str]| {
@@ -188,7 +189,8 @@ fn a_local_cluster_explains_damaged_secrets_and_never_shows_them() {
         for (how, bytes) in damaged(&original) {
             fs::write(&file, bytes).unwrap();
             let started = run(&mut shoal(&up));
-            let (what, printed) = (format!("{name}, {how}"), started.output + &started.errors);
+            let what = format!("{name}, {how}");
+            let printed = started.output + &started.errors;
             assert_ne!(started.code, Some(0), "{what}: {printed}");
             assert!(printed.contains(name), "{what}: {printed}");
             parts.assert_absent(&what, &printed);

@@ -132,7 +132,8 @@ impl Servers {
         let servers = fs::read_dir(self.folder.join("servers")).unwrap();
         let servers: Vec<_> = servers.map(|server| server.unwrap().path()).collect();
         for server in &servers {
-            let (wanted, runs) = (server.join("runs").exists(), self.members.contains_key(server));
+            let wanted = server.join("runs").exists();
+            let runs = self.members.contains_key(server);
             if wanted && !runs {
                 self.members.insert(server.clone(), start_member(server));
             } else if runs && !wanted {
@@ -177,7 +178,8 @@ fn start_balancer(servers: &Servers, kind: &str, text: &str) -> Process {
     let text = servers.adapt(&text.replace("10.0.0.10:80", &format!("10.0.0.10:{port}")));
     let folder = servers.folder.join(kind);
     fs::create_dir(&folder).unwrap();
-    let (file, own) = (folder.join("conf"), folder.display());
+    let file = folder.join("conf");
+    let own = folder.display();
     let mut command = Command::new(find_program(kind));
     if kind == "nginx" {
         let files = temporary_files(&folder);
@@ -206,7 +208,8 @@ impl Drop for StopLoadOnDrop<'_> {
 /// Sends requests through a balancer until `done`, and at least [`REQUESTS_MIN`]. Returns their
 /// number, and the failures.
 fn load(url: &str, done: &AtomicBool) -> (usize, Vec<String>) {
-    let (mut count, mut faults) = (0, Vec::new());
+    let mut count = 0;
+    let mut faults = Vec::new();
     while !done.load(Ordering::Relaxed) || count < REQUESTS_MIN {
         let target = format!("/o/20000/{}", count % 20);
         match Client::for_host(url, "docs.example.com").get(&target) {

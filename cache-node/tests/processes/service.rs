@@ -51,7 +51,8 @@ fn sighup_reopens_logs_and_reloads_tokens_and_the_log_level() {
     for (path, old) in [&access, &log].into_iter().zip(&moved) {
         fs::rename(path, old).unwrap();
     }
-    let (old, new) = (cluster.data_dir().join("admin-token"), folder.path().join("token"));
+    let old = cluster.data_dir().join("admin-token");
+    let new = folder.path().join("token");
     fs::write(&new, "0123456789abcdef0123456789abcdef\n").unwrap();
     rewrite(&cluster, "node-0", |text| {
         let named = text.replace(old.to_str().unwrap(), new.to_str().unwrap());

@@ -111,7 +111,8 @@ fn signed_ranges_are_shared_without_site_credentials() {
     let sent = || store.sent.load(Ordering::Relaxed);
     for changed in [false, true] {
         store.changed.store(changed, Ordering::Relaxed);
-        let (whole, before) = (content(changed), sent());
+        let whole = content(changed);
+        let before = sent();
         assert!(read(0) == whole, "{changed}");
         assert!(sent() < before + LENGTH + OVERHEAD_BYTES_MAX, "{changed}: {}", sent() - before);
         let before = sent();

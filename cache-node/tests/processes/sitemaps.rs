@@ -38,7 +38,8 @@ fn start_server() -> ScriptedOrigin {
 
 #[test]
 fn a_sitemap_warms_all_nodes_for_browsers_and_plain_clients() {
-    let (cluster, origin) = (share_cluster(2), start_server());
+    let cluster = share_cluster(2);
+    let origin = start_server();
     let site = cluster.add_site(origin.url());
     let name = format!("sitemap:http://{}.test/moved", site.name());
     run_for(&cluster, &site, &["prefetch", &name]).unwrap();
@@ -53,7 +54,8 @@ fn a_sitemap_warms_all_nodes_for_browsers_and_plain_clients() {
 
 #[test]
 fn a_bad_entry_of_a_sitemap_does_not_stop_the_others() {
-    let (cluster, origin) = (share_cluster(1), start_server());
+    let cluster = share_cluster(1);
+    let origin = start_server();
     let site = cluster.add_site(origin.url());
     let name = |path: &str| format!("sitemap:http://{}.test{path}", site.name());
     for (path, failed, cause) in [("/outdated", 2, "/gone: "), ("/broken", 1, "/closed: ")] {
@@ -79,7 +81,8 @@ fn a_bad_entry_of_a_sitemap_does_not_stop_the_others() {
 
 #[test]
 fn a_prefetch_warms_the_page_to_which_an_entry_has_moved() {
-    let (cluster, origin) = (share_cluster(2), start_server());
+    let cluster = share_cluster(2);
+    let origin = start_server();
     let site = cluster.add_site(origin.url());
     let name = format!("sitemap:http://{}.test/renamed", site.name());
     run_for(&cluster, &site, &["prefetch", &name]).unwrap();

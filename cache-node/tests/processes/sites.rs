@@ -51,7 +51,8 @@ fn origin_key(origin: &VersionedOrigin) -> String {
 fn a_site_changes_on_all_nodes_while_requests_run() {
     let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
-    let (first, other) = (VersionedOrigin::start(), VersionedOrigin::start());
+    let first = VersionedOrigin::start();
+    let other = VersionedOrigin::start();
     other.change();
     // The default site serves only `a.test`, so `HOST` is unknown at first.
     let setup = ClusterSetup::new(folder.path(), first.url())
@@ -73,10 +74,13 @@ fn a_site_changes_on_all_nodes_while_requests_run() {
     }
 
     // Requests, some of them slow, run during all changes, and none fails or is truncated.
-    let (stopped, answers) = (AtomicBool::new(false), AtomicU64::new(0));
+    let stopped = AtomicBool::new(false);
+    let answers = AtomicU64::new(0);
     thread::scope(|scope| {
         for reader in 0..2 * NODES {
-            let (cluster, over, answers) = (&cluster, &stopped, &answers);
+            let cluster = &cluster;
+            let over = &stopped;
+            let answers = &answers;
             scope.spawn(move || {
                 let mut edge = Client::for_host(cluster.edge_url(reader % NODES), HOST);
                 for number in 0.. {
@@ -149,7 +153,8 @@ fn several_sites_are_restored_as_a_whole_or_not_at_all() {
     let key = origin_key(&origin);
     set(&["one", &key, "hosts=[\"a.test\"]"]);
     set(&["two", &key, "hosts=[\"b.test\"]"]);
-    let (before, backup) = (hosts(), json(&cluster, "node-0", &["list"]));
+    let before = hosts();
+    let backup = json(&cluster, "node-0", &["list"]);
     // With a byte order mark and CRLF, as Windows saves it.
     let file = folder.path().join("backup.json");
     fs::write(&file, format!("\u{feff}{backup}\r\n")).unwrap();

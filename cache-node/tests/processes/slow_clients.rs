@@ -173,7 +173,8 @@ fn run_slow_downloads(bodies: DownloadSpec) {
         ClusterSetup::new(folder.path(), origin.url()).members(1, 1).flags(&memory).start();
     cluster.edge(0).get(HOT).unwrap();
     let address = cluster.edge_url(0).strip_prefix("http://").unwrap().parse().unwrap();
-    let (count, progress) = (clients(), DownloadProgress::default());
+    let count = clients();
+    let progress = DownloadProgress::default();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let start = Instant::now();
     let (results, impact) = std::thread::scope(|scope| {

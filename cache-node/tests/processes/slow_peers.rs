@@ -31,7 +31,9 @@ fn body(target: &str) -> Vec<u8> {
 
 /// Serves ranges. `/changing/...` has another version after the first request.
 fn answer(request: &ScriptedRequest, out: &mut TcpStream) -> io::Result<AfterReply> {
-    let (mut whole, mut range, mut tag) = (body(&request.target), request.range, 1);
+    let mut whole = body(&request.target);
+    let mut range = request.range;
+    let mut tag = 1;
     if request.target.starts_with("/changing") && request.earlier_requests > 0 {
         whole.reverse();
         (range, tag) = (None, 2);
@@ -56,7 +58,8 @@ fn slow_down(address: String) {
     thread::spawn(move || {
         for mut caller in listener.incoming().map_while(Result::ok) {
             let Ok(mut holder) = TcpStream::connect(&address) else { continue };
-            let (mut from, mut to) = (caller.try_clone().unwrap(), holder.try_clone().unwrap());
+            let mut from = caller.try_clone().unwrap();
+            let mut to = holder.try_clone().unwrap();
             thread::spawn(move || {
                 drop((io::copy(&mut from, &mut to), to.shutdown(Shutdown::Both)))
             });
@@ -122,7 +125,8 @@ fn start_with_holder(
 #[test]
 fn a_slow_holder_causes_fallback_to_the_origin() {
     let _turn = wide_turn();
-    let (folder, origin) = (tempfile::tempdir().unwrap(), ScriptedOrigin::start(answer));
+    let folder = tempfile::tempdir().unwrap();
+    let origin = ScriptedOrigin::start(answer);
     let targets @ [changing, large, range] =
         ["/changing/1000000", "/large/8000000", "/range/9000000"];
     let (cluster, _node) = start_with_holder(folder.path(), &origin, &targets);
@@ -143,7 +147,8 @@ fn a_slow_holder_causes_fallback_to_the_origin() {
 #[test]
 fn silent_and_down_holders_are_skipped() {
     let _turn = wide_turn();
-    let (folder, origin) = (tempfile::tempdir().unwrap(), ScriptedOrigin::start(answer));
+    let folder = tempfile::tempdir().unwrap();
+    let origin = ScriptedOrigin::start(answer);
     let targets @ [silent, down] = ["/silent/10", "/down/10"];
     let (cluster, node) = start_with_holder(folder.path(), &origin, &targets);
     let _paused = Paused::new(node.pid());

@@ -29,7 +29,8 @@ const PAIRS: [(&str, &str); 6] = [
 fn echo() -> ScriptedOrigin {
     ScriptedOrigin::start(|request, out| {
         use std::io::Write;
-        let (body, control) = (&request.target, "cache-control: max-age=3600");
+        let body = &request.target;
+        let control = "cache-control: max-age=3600";
         let length = body.len();
         write!(out, "HTTP/1.1 200 OK\r\n{control}\r\ncontent-length: {length}\r\n\r\n{body}")?;
         Ok(AfterReply::Keep)

@@ -25,7 +25,8 @@ struct StaleFixture {
 impl StaleFixture {
     /// Starts three nodes, and an origin that adds `directive` to its `Cache-Control`.
     fn start(directive: &'static str) -> Self {
-        let (folder, status) = (tempfile::tempdir().unwrap(), Arc::new(AtomicU16::new(200)));
+        let folder = tempfile::tempdir().unwrap();
+        let status = Arc::new(AtomicU16::new(200));
         let current = Arc::clone(&status);
         let origin = ScriptedOrigin::start(move |request, out| {
             let lines = format!("Cache-Control: max-age={LIFETIME_S}, {directive}\r\nETag: \"1\"");
@@ -62,7 +63,8 @@ fn wait_until_stale() {
 
 #[test]
 fn a_new_owner_validates_and_serves_the_stale_copies_of_other_nodes() {
-    let (_turn, fixture) = (wide_turn(), StaleFixture::start("stale-if-error=600"));
+    let _turn = wide_turn();
+    let fixture = StaleFixture::start("stale-if-error=600");
     fixture.drain_node_2(&[]);
     fixture.store_all();
     fixture.drain_node_2(&["--cancel"]);
@@ -79,7 +81,8 @@ fn a_new_owner_validates_and_serves_the_stale_copies_of_other_nodes() {
 
 #[test]
 fn a_refusal_closes_the_copies_that_other_nodes_would_serve_while_they_validate() {
-    let (_turn, fixture) = (wide_turn(), StaleFixture::start("stale-while-revalidate=600"));
+    let _turn = wide_turn();
+    let fixture = StaleFixture::start("stale-while-revalidate=600");
     fixture.store_all();
     wait_until_stale();
     fixture.status.store(403, Ordering::Relaxed);
@@ -124,7 +127,8 @@ fn read_all(site: &Site, node: usize) -> String {
 
 #[test]
 fn peers_find_a_version_that_the_origin_has_restored() {
-    let (_turn, folder) = (wide_turn(), tempfile::tempdir().unwrap());
+    let _turn = wide_turn();
+    let folder = tempfile::tempdir().unwrap();
     let (_cluster, site, _nodes, version) = start_with_versions(&folder);
     for (number, node) in [0, 1, 0].into_iter().enumerate() {
         version.store(number as u16, Ordering::Relaxed);
@@ -139,7 +143,8 @@ fn peers_find_a_version_that_the_origin_has_restored() {
 
 #[test]
 fn a_drain_hands_off_a_stale_copy_whose_successor_was_just_lost() {
-    let (_turn, folder) = (wide_turn(), tempfile::tempdir().unwrap());
+    let _turn = wide_turn();
+    let folder = tempfile::tempdir().unwrap();
     let (cluster, site, [_first, second, _third], version) = start_with_versions(&folder);
     for (number, node) in [(0, 0), (3, 1)] {
         version.store(number, Ordering::Relaxed);

@@ -17,7 +17,8 @@ const PURGE: &str = "purge={ from = [\"127.0.0.0/8\"] }";
 fn start_origin() -> ScriptedOrigin {
     ScriptedOrigin::start(|request, out: &mut TcpStream| {
         let tags: Vec<_> = (0..500).map(|number| format!("{}:{number}", request.target)).collect();
-        let (tags, body) = (tags.join(","), request.earlier_requests.to_string());
+        let tags = tags.join(",");
+        let body = request.earlier_requests.to_string();
         let head =
             format!("HTTP/1.1 200 OK\r\nCache-Control: max-age=600\r\nX-Magento-Tags: {tags}");
         write!(out, "{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len())?;
@@ -37,7 +38,8 @@ fn purge_tag(mut edge: Client, tag: &str) {
 
 #[test]
 fn a_page_with_500_tags_is_purged_only_by_its_own_tags() {
-    let (cluster, origin) = (share_cluster(3), start_origin());
+    let cluster = share_cluster(3);
+    let origin = start_origin();
     let keys = json!({ "tags": ["x-magento-tags"], "purge": { "from": ["127.0.0.0/8"] } });
     let site = cluster.add_site_with(origin.url(), keys);
     for target in ["/a", "/dir/b"] {
@@ -60,7 +62,8 @@ fn a_page_with_500_tags_is_purged_only_by_its_own_tags() {
 #[test]
 fn chained_clusters_pass_tags_and_detect_a_loop() {
     let _turn = turn();
-    let (folders, origin) = ([(); 2].map(|()| tempfile::tempdir().unwrap()), start_origin());
+    let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let origin = start_origin();
     let start = |number: usize, origin: &str, purge: &str| {
         let setup = ClusterSetup::new(folders[number].path(), origin).members(1, 1);
         setup.flags(&["--site", TAGS, "--site", purge]).start()

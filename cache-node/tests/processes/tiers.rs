@@ -68,7 +68,8 @@ fn purges_reach_all_nodes_after_a_lost_tier_is_replaced() {
     let folder = tempfile::tempdir().unwrap();
     let origin = VersionedOrigin::start();
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(3, 3).start();
-    let (first, second) = ("/a/one", "/a/two");
+    let first = "/a/one";
+    let second = "/a/two";
     for target in [first, second] {
         assert_eq!(served(&cluster, target, 3), [0; 3]);
     }
@@ -116,7 +117,8 @@ fn auto_nodes_with_the_index_of_a_lost_tier_vote_in_its_replacement() {
     nodes.iter().for_each(|name| cluster.kill(name));
 
     configure(&cluster, "node-0", REPLACE);
-    let (with_data, data) = (cluster.launch("node-0"), cluster.member_data("node-0").join("raft"));
+    let with_data = cluster.launch("node-0");
+    let data = cluster.member_data("node-0").join("raft");
     until("the founder names the remedy", SETTLE_DEADLINE, || {
         with_data.log().contains(&format!("remove {}", data.display())).then_some(())
     });
@@ -263,7 +265,8 @@ fn a_hung_super_node_causes_no_extra_origin_requests() {
     let targets: Vec<_> = (0..FILLS).map(|n| format!("/o/{FILL_BYTES}/slow-{n}")).collect();
     let fetch = |node: usize| {
         let threads = targets.iter().map(|target| {
-            let (mut client, target) = (cluster.edge(node), target.clone());
+            let mut client = cluster.edge(node);
+            let target = target.clone();
             std::thread::spawn(move || client.get(&target).unwrap().body.len())
         });
         threads.collect::<Vec<_>>()

@@ -61,7 +61,8 @@ impl Collector {
         let built = Command::new(script).output().unwrap();
         assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
         let program = String::from_utf8(built.stdout).unwrap();
-        let (port, file) = (free_port(), folder.join("spans.json"));
+        let port = free_port();
+        let file = folder.join("spans.json");
         let config = format!(
             "receivers: {{ otlp: {{ protocols: {{ grpc: {{ endpoint: \"127.0.0.1:{port}\" }} }} }} }}\n\
              exporters: {{ file: {{ path: {file:?}, flush_interval: 100ms }} }}\n\
@@ -309,7 +310,8 @@ fn the_logs_of_all_members_name_the_request() {
     let has = |member: &str, id: &str, step: &str| {
         read_logged_steps(&logs.join(format!("{member}.log")), id).iter().any(|found| found == step)
     };
-    let (edge, acquire) = (format!("node-{far}"), "shoal.v1.Index/Acquire");
+    let edge = format!("node-{far}");
+    let acquire = "shoal.v1.Index/Acquire";
     for (member, id) in [("node-0", "the-first"), (&*edge, "the-second")] {
         assert!(has(member, id, "GET") && has(member, id, acquire), "{member}, {id}");
         assert!(has("super-0", id, acquire), "the index, {id}");

@@ -59,7 +59,8 @@ fn count(cluster: &Cluster, site: &Site, reason: &str) -> f64 {
 #[test]
 fn each_uncached_response_is_counted_and_has_a_cause_and_a_remedy() {
     const PLAIN: &str = "Accept: */*";
-    let (cluster, origin) = (share_cluster(2), start_origin());
+    let cluster = share_cluster(2);
+    let origin = start_origin();
     // The headers that clients see differ from those that determine cacheability.
     let keys = json!({
         "response_headers": { "set": { "cache-control": "max-age=1" } },
@@ -92,8 +93,8 @@ fn each_uncached_response_is_counted_and_has_a_cause_and_a_remedy() {
     assert_eq!(ordinary.head.header("shoal-explanation"), "");
     assert_eq!(count(&cluster, &site, "no_lifetime"), 2.0);
 
-    let (url, host) =
-        (format!("{}/api/a", cluster.edge_url(1)), format!("Host: {}.test", site.name()));
+    let url = format!("{}/api/a", cluster.edge_url(1));
+    let host = format!("Host: {}.test", site.name());
     let admin = cluster.admin_url("node-0");
     let guest = run(&mut shoal(&["get", "-v", "--json", "--admin", admin, "-H", &host, &url]));
     let report: Value = serde_json::from_str(&guest.output).unwrap();
@@ -102,7 +103,8 @@ fn each_uncached_response_is_counted_and_has_a_cause_and_a_remedy() {
 
 #[test]
 fn a_cacheable_url_is_reported_as_such_also_for_head() {
-    let (cluster, origin) = (share_cluster(2), start_origin());
+    let cluster = share_cluster(2);
+    let origin = start_origin();
     let keys = json!({ "key": { "ignore": ["utm"], "headers": ["x-tenant"] } });
     let site = cluster.add_site_with(origin.url(), keys);
     for (path, detail) in [("/fresh", "detail=\"cacheable by GET\""), ("/private", "detail=pass")] {
@@ -127,7 +129,8 @@ fn the_first_example_gives_hits_from_a_plain_web_server() {
     let readme = std::fs::read_to_string("../README.md").unwrap();
     let line = readme.lines().find(|line| line.contains("shoal up --origin")).unwrap();
     let flags: Vec<_> = line.split_whitespace().skip_while(|word| *word != "--site").collect();
-    let (folder, origin) = (tempfile::tempdir().unwrap(), start_origin());
+    let folder = tempfile::tempdir().unwrap();
+    let origin = start_origin();
     let cluster =
         ClusterSetup::new(folder.path(), origin.url()).members(1, 1).flags(&flags).start();
     until("a hit", Duration::from_secs(20), || {
@@ -142,7 +145,8 @@ fn the_first_example_gives_hits_from_a_plain_web_server() {
 #[test]
 fn the_deciding_setting_or_failure_is_named() {
     const PLAIN: &str = "Accept: */*";
-    let (cluster, origin) = (share_cluster(2), start_origin());
+    let cluster = share_cluster(2);
+    let origin = start_origin();
     for (ttl, path, header, expected) in [
         (json!({ "min_s": 60 }), "/no-cache", PLAIN, "60 s from the site's ttl.min_s"),
         (json!({ "min_s": 60 }), "/plain", "Cookie: a=1", "ttl.min_s does not apply"),
@@ -163,7 +167,8 @@ fn the_deciding_setting_or_failure_is_named() {
 #[test]
 fn a_stored_response_is_explained_by_the_current_site_and_quorum() {
     let _turn = turn();
-    let (folder, origin) = (tempfile::tempdir().unwrap(), start_origin());
+    let folder = tempfile::tempdir().unwrap();
+    let origin = start_origin();
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 2).start();
     let url = format!("{}/plain", cluster.edge_url(0));
     let wait_for = |parts: &[&str]| {
@@ -194,7 +199,8 @@ fn a_stored_response_is_explained_by_the_current_site_and_quorum() {
 
 #[test]
 fn the_failure_of_a_bypassed_request_is_explained() {
-    let (cluster, origin) = (share_cluster(2), start_origin());
+    let cluster = share_cluster(2);
+    let origin = start_origin();
     let site = cluster.add_site_with(origin.url(), json!({ "bypass": true }));
     let text = explain(&cluster, &site, "/malformed", &[]);
     assert!(text.contains("the node generated this response"), "{text}");
@@ -202,7 +208,8 @@ fn the_failure_of_a_bypassed_request_is_explained() {
 
 #[test]
 fn a_slow_origin_is_named_as_the_cause_of_a_stale_response() {
-    let (cluster, gate) = (share_cluster(2), Arc::new(Mutex::new(())));
+    let cluster = share_cluster(2);
+    let gate = Arc::new(Mutex::new(()));
     let origin_gate = Arc::clone(&gate);
     let origin = ScriptedOrigin::start(move |_, out: &mut TcpStream| {
         drop(origin_gate.try_lock_for(Duration::from_secs(3)));
@@ -255,7 +262,8 @@ fn redirects_are_explained_and_caching_a_loop_is_never_advised() {
 #[test]
 fn the_names_that_cost_hits_are_explained_and_counted_without_values() {
     const PLAIN: &str = "Accept: */*";
-    let (cluster, origin) = (share_cluster(2), start_origin());
+    let cluster = share_cluster(2);
+    let origin = start_origin();
     let keys = json!({ "bypass_if": { "query": ["draft"] }, "cookies": { "bypass": ["in_*"] } });
     let site = cluster.add_site_with(origin.url(), keys);
     for (path, header, reason, name, setting) in [
@@ -280,7 +288,8 @@ fn the_names_that_cost_hits_are_explained_and_counted_without_values() {
 
 #[test]
 fn a_parameter_or_header_bypasses_a_copy_in_memory() {
-    let (cluster, origin) = (share_cluster(2), start_origin());
+    let cluster = share_cluster(2);
+    let origin = start_origin();
     let keys = json!({
         "key": { "query": "none" },
         "bypass_if": { "query": ["draft"], "headers": ["x-draft"] },

@@ -44,7 +44,8 @@ impl LanguageOrigin {
     fn serve(&self, mut out: TcpStream) -> std::io::Result<()> {
         let mut lines = BufReader::new(out.try_clone()?).lines();
         while let Some(first) = lines.next().transpose()? {
-            let (mut language, mut known) = (String::from("-"), String::new());
+            let mut language = String::from("-");
+            let mut known = String::new();
             for line in lines.by_ref() {
                 let line = line?.to_ascii_lowercase();
                 match line.split_once(": ") {

@@ -9,7 +9,8 @@ const SITE: &str = "[[site]]\nname = \"void\"\nhosts = [\"void.test\"]\n\
 
 #[test]
 fn misplaced_tables_and_foreign_patterns_are_refused() {
-    let (cluster, file) = (share_cluster(1), tempfile::NamedTempFile::new().unwrap());
+    let cluster = share_cluster(1);
+    let file = tempfile::NamedTempFile::new().unwrap();
     let accepted = [
         ("[[path]]\nprefix = \"/account/\"\nbypass = true", "[[site.path]]"),
         ("[[site.path]]\nglob = \"/(admin|account)/*\"\nbypass = true", "/(admin|account)/*"),

@@ -46,8 +46,10 @@ fn start_cluster(folder: &tempfile::TempDir, origin: &ScriptedOrigin) -> Cluster
 
 #[test]
 fn only_writes_to_cached_urls_cost_fences_and_they_reach_every_variant_and_fill() {
-    let (_turn, gate) = (turn(), OriginGate::default());
-    let (folder, origin) = (tempfile::tempdir().unwrap(), start_origin(gate.clone()));
+    let _turn = turn();
+    let gate = OriginGate::default();
+    let folder = tempfile::tempdir().unwrap();
+    let origin = start_origin(gate.clone());
     let cluster = start_cluster(&folder, &origin);
     let keyed =
         cluster.add_site_with(origin.url(), json!({ "key": { "headers": ["accept-language"] } }));
@@ -80,7 +82,8 @@ fn only_writes_to_cached_urls_cost_fences_and_they_reach_every_variant_and_fill(
 #[test]
 fn a_write_outlasts_the_tier_and_its_node_and_waits_for_no_dead_member() {
     let _turn = wide_turn();
-    let (folder, origin) = (tempfile::tempdir().unwrap(), start_origin(OriginGate::default()));
+    let folder = tempfile::tempdir().unwrap();
+    let origin = start_origin(OriginGate::default());
     let cluster = start_cluster(&folder, &origin);
     let await_metric = |name, metric, value| {
         until(metric, DEADLINE, || (cluster.metric(name, metric) == value).then_some(()))
@@ -110,7 +113,8 @@ fn a_fill_is_validated_if_the_voters_cannot_tell_whether_a_write_has_overtaken_i
     let _turn = turn();
     for restarts_first in [true, false] {
         let gate = OriginGate::default();
-        let (folder, origin) = (tempfile::tempdir().unwrap(), start_origin(gate.clone()));
+        let folder = tempfile::tempdir().unwrap();
+        let origin = start_origin(gate.clone());
         let cluster = start_cluster(&folder, &origin);
         let site = cluster
             .add_site_with(origin.url(), json!({ "key": { "headers": ["accept-language"] } }));
@@ -133,7 +137,8 @@ fn a_fill_is_validated_if_the_voters_cannot_tell_whether_a_write_has_overtaken_i
 
 #[test]
 fn a_node_may_not_stop_with_an_invalidation_that_the_tier_lacks() {
-    let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
+    let _turn = turn();
+    let folder = tempfile::tempdir().unwrap();
     let origin = start_origin(OriginGate::default());
     let cluster = start_cluster(&folder, &origin);
     assert_eq!(cluster.control("node-0", &["drain"]).code, Some(0));

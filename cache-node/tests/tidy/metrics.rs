@@ -49,7 +49,8 @@ fn parse_registrations(source: &str) -> (Vec<Metric>, Vec<String>) {
             found.push((at, parse_arguments(&source[at + call.len()..], kind, labelled)));
         }
         for (at, call) in source.match_indices(&format!(" {method}(\"")) {
-            let (above, text) = (&source[..at], &source[at + call.len() - 1..]);
+            let above = &source[..at];
+            let text = &source[at + call.len() - 1..];
             found.push((at, parse_documented_metric(above, text, kind, labelled)));
         }
     }

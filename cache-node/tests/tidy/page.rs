@@ -17,7 +17,8 @@ pub(crate) fn check(
     // Another rule may have written the page since the tree was read.
     let on_disk = fs::read_to_string(tree.root.join(page)).ok();
     let writes = std::env::var_os("SHOAL_WRITE_DOCS").is_some() && on_disk.is_some();
-    let text = on_disk.filter(|_| writes).unwrap_or_else(|| tree.text(page).to_owned());
+    let text = if writes { on_disk } else { None };
+    let text = text.unwrap_or_else(|| tree.text(page).to_owned());
     let Some(whole) = replace_section(&text, name, wanted) else {
         return vec![format!("{page}: no `{}` ... `{}`", begin(name), end(name))];
     };
@@ -43,7 +44,8 @@ fn end(name: &str) -> String {
 
 /// Returns the page with the section `name` replaced, or `None` if a marker is missing.
 pub(crate) fn replace_section(page: &str, name: &str, wanted: &str) -> Option<String> {
-    let (begin, end) = (begin(name), end(name));
+    let begin = begin(name);
+    let end = end(name);
     let (before, rest) = page.split_once(&begin)?;
     let (_, after) = rest.split_once(&end)?;
     Some(format!("{before}{begin}\n{wanted}{end}{after}"))

@@ -40,7 +40,8 @@ impl TestAuthority {
             std::fs::write(&path, pem).unwrap();
             path
         };
-        let (ca, cert) = (write("ca", &self.ca), write("crt", &cert));
+        let ca = write("ca", &self.ca);
+        let cert = write("crt", &cert);
         let files = TlsFiles { ca, cert, key: write("key", &key.serialize_pem()) };
         Security::from_files(&files).unwrap()
     }

@@ -98,7 +98,8 @@ mod tests {
 
     #[test]
     fn a_restart_keeps_the_instance_and_a_copy_has_another() {
-        let (original, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let original = tempfile::tempdir().unwrap();
+        let copy = tempfile::tempdir().unwrap();
         let instance = |folder: &tempfile::TempDir| compute_instance(folder.path()).unwrap();
         assert_eq!(instance(&original), instance(&original));
         assert_ne!(instance(&original), instance(&copy));

@@ -76,7 +76,8 @@ fn write_events(path: &Path, events: Vec<Bytes>) -> io::Result<()> {
     if events.is_empty() {
         return fs::remove_file(path);
     }
-    let (temporary, mut options) = (files::temporary_path(path), OpenOptions::new());
+    let temporary = files::temporary_path(path);
+    let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(true).mode(files::SECRET_MODE);
     let bytes = RecordHistoryRequest { node_id: 0, events }.encode_to_vec();
     options.open(&temporary)?.write_all(&bytes)?;

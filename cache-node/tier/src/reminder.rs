@@ -38,7 +38,8 @@ mod tests {
 
     #[test]
     fn a_failure_is_logged_once_it_lasts_and_rarely_afterwards() {
-        let (start, mut reminder) = (crate::clock::monotonic(), Reminder::default());
+        let start = crate::clock::monotonic();
+        let mut reminder = Reminder::default();
         let at = |seconds| start + Duration::from_secs(seconds);
         assert!(!reminder.note_failure(at(0)) && !reminder.reset());
         let logged: Vec<_> = (10..1_300).filter(|s| reminder.note_failure(at(*s))).collect();

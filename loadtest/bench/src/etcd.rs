@@ -114,7 +114,8 @@ impl Etcd {
     /// Starts all members, and waits until each accepts a write.
     async fn start_members(&mut self) -> Result<()> {
         for (at, args) in self.args.iter().enumerate() {
-            let (name, log) = (format!("e{at}"), self.folder.join(format!("e{at}.log")));
+            let name = format!("e{at}");
+            let log = self.folder.join(format!("e{at}.log"));
             self.processes.push(ManagedProcess::start(&name, &self.program, args, &log, false)?);
         }
         for (client, process) in self.clients.iter().zip(&self.processes) {

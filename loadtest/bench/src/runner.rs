@@ -201,7 +201,8 @@ pub(crate) fn check_range(
     value: u16,
     bounds: RangeInclusive<u16>,
 ) -> Result<(), UsageError> {
-    let (low, high) = (bounds.start(), bounds.end());
+    let low = bounds.start();
+    let high = bounds.end();
     let refused = || UsageError::new(format!("--{flag} is {value}; expected {low} to {high}"));
     bounds.contains(&value).then_some(()).ok_or_else(refused)
 }

@@ -167,7 +167,8 @@ async fn measure(scenario: &StoreScenario, results: &mut StoreResults) -> Result
         Ok(())
     };
     results.hit_p99_us = measure_hits(&store, pause).await?;
-    let (clock, before) = (Clock::start(), usage::read_process(std::process::id()).cpu);
+    let clock = Clock::start();
+    let before = usage::read_process(std::process::id()).cpu;
     results.hit_p99_meanwhile_us = measure_hits(&store, remove(&store)).await?;
     results.removal_ms = ms(clock.now());
     results.removal_cpu_ms = ms(usage::read_process(std::process::id()).cpu.saturating_sub(before));
@@ -187,7 +188,8 @@ async fn read_file(
 ) -> Result<()> {
     log_progress(&format!("storing and reading a file of {}", show_bytes(scenario.file_bytes)));
     let file = put(store, KEPT, u64::MAX, scenario.file_bytes).await?;
-    let (clock, before) = (Clock::start(), usage::read_process(std::process::id()).cpu);
+    let clock = Clock::start();
+    let before = usage::read_process(std::process::id()).cpu;
     let chunks = stream::iter(0..file.manifest().chunk_count());
     let reads = chunks.map(|chunk| file.read_chunk(chunk)).buffered(scenario.in_flight.into());
     reads.try_for_each(async |_| Ok(())).await?;

@@ -124,7 +124,8 @@ impl NetworkLab {
     /// The arguments of `ip` that cut or restore the link from `from` to `to`; `None` if either
     /// host does not exist.
     pub fn link_args(&self, from: &str, to: &str, cut: bool) -> Option<Vec<String>> {
-        let (namespace, address) = (&self.host(from).ok()?.namespace, self.host(to).ok()?.address);
+        let namespace = &self.host(from).ok()?.namespace;
+        let address = self.host(to).ok()?.address;
         let what = if cut {
             format!("replace {address} lladdr {UNUSED_MAC} nud permanent dev eth0")
         } else {

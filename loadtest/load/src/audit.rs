@@ -154,7 +154,8 @@ fn compute_origin_traffic(
     versions: &BTreeMap<usize, u64>,
     unique_bytes: u64,
 ) -> Result<OriginTraffic, String> {
-    let (before, after) = (&counts.before, counts.after.as_ref().map_err(Clone::clone)?);
+    let before = &counts.before;
+    let after = counts.after.as_ref().map_err(Clone::clone)?;
     if before.instance != after.instance {
         return Err("the origin was restarted during the run, so its counts do not compare".into());
     }
@@ -164,7 +165,8 @@ fn compute_origin_traffic(
     let since = |count: fn(&OriginCounters) -> u64| {
         count(&after.totals).saturating_sub(count(&before.totals))
     };
-    let (requests, origin_bytes) = (since(|of| of.requests), since(|of| of.body_bytes));
+    let requests = since(|of| of.requests);
+    let origin_bytes = since(|of| of.body_bytes);
     let mut by_object = BTreeMap::new();
     for (path, counts) in &after.paths {
         // A cache may add a query; the object is the same.

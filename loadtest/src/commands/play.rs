@@ -22,7 +22,8 @@ use super::run::{finish_report, read_baseline, run_load};
 
 /// Plays a scenario, or lists the built-in ones.
 pub(super) async fn play(args: PlayArgs) -> Result<ExitCode> {
-    let Some(name_or_path) = args.scenario.as_ref().filter(|_| !args.list) else {
+    let chosen = if args.list { None } else { args.scenario.as_ref() };
+    let Some(name_or_path) = chosen else {
         print(&list_scenarios())?;
         return Ok(ExitCode::SUCCESS);
     };
@@ -35,7 +36,8 @@ pub(super) async fn play(args: PlayArgs) -> Result<ExitCode> {
     };
     let mut baseline = read_baseline(args.baseline.as_deref())?;
     output::check_writable(&args.outputs)?;
-    let (name, about) = (scenario.name.clone(), scenario.about.clone());
+    let name = scenario.name.clone();
+    let about = scenario.about.clone();
     let mut played = PlayedScenario { name, about, toml: text, ..PlayedScenario::default() };
     let report = if is_running {
         target_running_cluster(&mut scenario, args.running)?;
@@ -126,7 +128,8 @@ fn target_running_cluster(
     running: RunningArgs,
 ) -> Result<(), UsageError> {
     let RunningArgs { edge, origin, admin, admin_ca, host, token_file } = running;
-    let (name, load) = (&scenario.name, &mut scenario.load);
+    let name = &scenario.name;
+    let load = &mut scenario.load;
     let host = host.or(load.edges.host.take());
     load.edges = EdgeArgs { edge, origin, admins: admin, admin_ca, host, ..load.edges.clone() };
     load.edges.check()?;

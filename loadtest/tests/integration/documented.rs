@@ -114,7 +114,8 @@ async fn the_csv_has_a_line_for_each_second() {
         file.display()
     );
     let output = loadtest(&format!("{line} --json")).await;
-    let (report, text) = (output.json(), fs::read_to_string(file).unwrap());
+    let report = output.json();
+    let text = fs::read_to_string(file).unwrap();
     let mut lines = text.lines().map(|line| line.split(',').collect::<Vec<_>>());
     let columns = lines.next().unwrap();
     let mut found = BTreeSet::new();

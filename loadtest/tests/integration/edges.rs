@@ -38,7 +38,8 @@ async fn run(
 async fn failures_at_a_removed_edge_are_abandoned() {
     let origin = RunningTestOrigin::plain().await;
     let dying = FaultyEdge::start(EdgeBehaviour::Closed).await;
-    let (alive, dead) = (origin.url(), dying.url());
+    let alive = origin.url();
+    let dead = dying.url();
     let output = run(&origin, &[&alive, &dead], &[&alive], "--edge-down-grace 5s").await;
     let report = output.json();
     assert_eq!(output.code, 0, "{output:?}");
@@ -67,7 +68,8 @@ async fn failures_at_a_listed_edge_count_as_failed() {
 async fn wrong_bytes_count_even_if_the_edge_is_removed() {
     let origin = RunningTestOrigin::plain().await;
     let faulty = FaultyEdge::start(EdgeBehaviour::FlippedByte).await;
-    let (alive, faulty_url) = (origin.url(), faulty.url());
+    let alive = origin.url();
+    let faulty_url = faulty.url();
     let output = run(&origin, &[&alive, &faulty_url], &[&alive], "--edge-down-grace 5s").await;
     let report = output.json();
     assert_eq!((output.code, &report["requests"]["abandoned"]), (2, &0.into()));
@@ -76,7 +78,8 @@ async fn wrong_bytes_count_even_if_the_edge_is_removed() {
 
 #[tokio::test]
 async fn new_edges_get_their_share_and_a_half_written_file_changes_nothing() {
-    let (first, second) = (RunningTestOrigin::plain().await, RunningTestOrigin::plain().await);
+    let first = RunningTestOrigin::plain().await;
+    let second = RunningTestOrigin::plain().await;
     let output = run(&first, &[&first.url()], &[&first.url(), &second.url()], "").await;
     let report = output.json();
     assert_eq!(output.code, 0, "{output:?}");

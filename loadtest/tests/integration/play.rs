@@ -40,7 +40,8 @@ member = 'node-2'
 #[tokio::test]
 async fn kills_and_pauses_are_marked_and_no_request_fails() {
     let folder = tempfile::tempdir().unwrap();
-    let (file, page) = (folder.path().join("losses.toml"), folder.path().join("report.html"));
+    let file = folder.path().join("losses.toml");
+    let page = folder.path().join("report.html");
     std::fs::write(&file, LOSSES).unwrap();
     let output =
         loadtest(&format!("play {} --json --html {}", file.display(), page.display())).await;
@@ -301,7 +302,8 @@ async fn play_loads(is_chosen: impl Fn(&str) -> bool) {
 #[tokio::test]
 async fn running_cluster_gets_purges_but_no_faults() {
     let folder = tempfile::tempdir().unwrap();
-    let (file, page) = (folder.path().join("storm.toml"), folder.path().join("report.html"));
+    let file = folder.path().join("storm.toml");
+    let page = folder.path().join("report.html");
     std::fs::write(&file, STORM).unwrap();
     let cluster = start_cluster(folder.path()).await;
     let line = format!(

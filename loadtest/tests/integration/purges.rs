@@ -49,8 +49,8 @@ fn command_line(edge: &str, origin: &str, admin: &str) -> String {
 
 #[tokio::test]
 async fn a_cache_that_is_never_purged_is_stale() {
-    let (origin, admin) =
-        (RunningTestOrigin::plain().await, FaultyEdge::start(EdgeBehaviour::Acknowledges).await);
+    let origin = RunningTestOrigin::plain().await;
+    let admin = FaultyEdge::start(EdgeBehaviour::Acknowledges).await;
     let edge = FaultyEdge::start(EdgeBehaviour::Unpurged).await;
     let line = command_line(&edge.url(), &origin.url(), &admin.url());
     let output = loadtest(&line).await;
@@ -70,8 +70,8 @@ async fn a_cache_that_is_never_purged_is_stale() {
 
 #[tokio::test]
 async fn the_origin_itself_is_never_stale_and_a_later_run_knows_its_versions() {
-    let (origin, admin) =
-        (RunningTestOrigin::plain().await, FaultyEdge::start(EdgeBehaviour::Acknowledges).await);
+    let origin = RunningTestOrigin::plain().await;
+    let admin = FaultyEdge::start(EdgeBehaviour::Acknowledges).await;
     let url = origin.url();
     let output = loadtest(&command_line(&url, &url, &admin.url())).await;
     assert_eq!(output.code, 0, "{output:?}");
@@ -84,8 +84,8 @@ async fn the_origin_itself_is_never_stale_and_a_later_run_knows_its_versions() {
 
 #[tokio::test]
 async fn unacknowledged_purges_leave_staleness_unmeasured() {
-    let (origin, closed_admin) =
-        (RunningTestOrigin::plain().await, FaultyEdge::start(EdgeBehaviour::Closed).await);
+    let origin = RunningTestOrigin::plain().await;
+    let closed_admin = FaultyEdge::start(EdgeBehaviour::Closed).await;
     let url = origin.url();
     let output = loadtest(&command_line(&url, &url, &closed_admin.url())).await;
     assert_eq!(output.code, 2, "{output:?}");
@@ -137,8 +137,8 @@ async fn workers_purge_the_objects_that_they_request_at_length() {
 
 #[tokio::test]
 async fn workers_detect_a_cache_that_is_never_purged() {
-    let (origin, admin) =
-        (RunningTestOrigin::plain().await, FaultyEdge::start(EdgeBehaviour::Acknowledges).await);
+    let origin = RunningTestOrigin::plain().await;
+    let admin = FaultyEdge::start(EdgeBehaviour::Acknowledges).await;
     let edge = FaultyEdge::start(EdgeBehaviour::Unpurged).await;
     let line = command_line(&edge.url(), &origin.url(), &admin.url());
     let output = loadtest(&format!("{line} --workers 3")).await;
@@ -154,8 +154,8 @@ async fn workers_detect_a_cache_that_is_never_purged() {
 
 #[tokio::test]
 async fn workers_never_report_the_origin_as_stale_or_wrong() {
-    let (origin, admin) =
-        (RunningTestOrigin::plain().await, FaultyEdge::start(EdgeBehaviour::Acknowledges).await);
+    let origin = RunningTestOrigin::plain().await;
+    let admin = FaultyEdge::start(EdgeBehaviour::Acknowledges).await;
     let url = origin.url();
     let line = command_line(&url, &url, &admin.url()).replace("--rate 100", "--rate 600");
     let output = loadtest(&format!("{line} --workers 4 --conditionals 40")).await;
@@ -167,8 +167,8 @@ async fn workers_never_report_the_origin_as_stale_or_wrong() {
 
 #[tokio::test]
 async fn unreadable_token_is_reported_before_workers_start() {
-    let (origin, admin) =
-        (RunningTestOrigin::plain().await, FaultyEdge::start(EdgeBehaviour::Acknowledges).await);
+    let origin = RunningTestOrigin::plain().await;
+    let admin = FaultyEdge::start(EdgeBehaviour::Acknowledges).await;
     let url = origin.url();
     let line = command_line(&url, &url, &admin.url());
     let output = loadtest(&format!("{line} --workers 2 --token-file /nope/token")).await;

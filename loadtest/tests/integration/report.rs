@@ -85,7 +85,8 @@ async fn page_is_complete_and_self_contained() {
     let origin = RunningTestOrigin::plain().await;
     let edge = FaultyEdge::start(EdgeBehaviour::Correct).await;
     let folder = tempfile::tempdir().unwrap();
-    let (before, page) = (folder.path().join("before.json"), folder.path().join("report.html"));
+    let before = folder.path().join("before.json");
+    let page = folder.path().join("report.html");
     let flags = format!("--seed {SEED} --rate 100 --sizes 1000:1 --max-origin-ratio 1000");
     let line = format!("run --edges {},{} --origin {0} {flags}", origin.url(), edge.url());
     let short = format!("{line} --objects 10 --duration 1s --json {}", before.display());
@@ -208,7 +209,8 @@ async fn invalid_baseline_is_rejected_before_the_run() {
 #[tokio::test]
 async fn run_that_fails_to_start_leaves_no_empty_report() {
     let folder = tempfile::tempdir().unwrap();
-    let (new, old) = (folder.path().join("new.html"), folder.path().join("old.csv"));
+    let new = folder.path().join("new.html");
+    let old = folder.path().join("old.csv");
     std::fs::write(&old, "an older one").unwrap();
     let line = format!("--html {} --csv {}", new.display(), old.display());
     assert_eq!(loadtest(&format!("run --edge http://127.0.0.1:9 {line}")).await.code, 1);

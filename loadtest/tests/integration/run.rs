@@ -85,7 +85,8 @@ async fn every_edge_fault_is_detected_and_classified() {
         let output = loadtest(&line).await;
         assert_eq!(output.code, 2, "{behaviour:?}: {output:?}");
         let report = output.json();
-        let (failed, due) = (&report["requests"]["failed"], &report["requests"]["due"]);
+        let failed = &report["requests"]["failed"];
+        let due = &report["requests"]["due"];
         assert_eq!(count(&report, kind), *failed, "{behaviour:?}: {}", report["failures"]);
         assert_eq!(failed, due, "{behaviour:?}: every request must fail");
         assert_eq!(edge.requests_received(), *due, "{behaviour:?}: every request was sent once");
@@ -158,7 +159,8 @@ async fn requests_blocked_by_max_in_flight_until_the_end_fail_as_unsent() {
     );
     let report = loadtest(&line).await.json();
     assert_eq!(report["requests"]["due"], 15);
-    let (unsent, timeouts) = (count(&report, "unsent"), count(&report, "timeout"));
+    let unsent = count(&report, "unsent");
+    let timeouts = count(&report, "timeout");
     assert!(unsent >= 10 && timeouts >= 1, "{unsent} unsent, {timeouts} timeouts");
     assert_eq!(report["requests"]["failed"], 15);
     assert_eq!(report["requests"]["sent"], 15 - unsent);
@@ -166,8 +168,8 @@ async fn requests_blocked_by_max_in_flight_until_the_end_fail_as_unsent() {
 
 #[tokio::test]
 async fn origin_that_stops_during_the_run_leaves_its_thresholds_unmeasured() {
-    let (edge, origin) =
-        (FaultyEdge::start(EdgeBehaviour::Correct).await, RunningTestOrigin::plain().await);
+    let edge = FaultyEdge::start(EdgeBehaviour::Correct).await;
+    let origin = RunningTestOrigin::plain().await;
     let line = format!("run --edge {} --origin {} {}", edge.url(), origin.url(), flags());
     let child = start(&line.split_whitespace().collect::<Vec<_>>());
     while edge.requests_received() < 5 {
@@ -208,7 +210,8 @@ async fn host_flag_sets_the_host_header() {
 async fn reports_are_written_to_files_and_the_page_is_self_contained() {
     let origin = RunningTestOrigin::plain().await;
     let folder = tempfile::tempdir().unwrap();
-    let (json, html) = (folder.path().join("r.json"), folder.path().join("r.html"));
+    let json = folder.path().join("r.json");
+    let html = folder.path().join("r.html");
     let line = format!(
         "run --edge {} {} --json {} --html {}",
         origin.url(),

@@ -51,7 +51,8 @@ impl TlsNodeFixture {
         let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
         let config = |name: &str| folder.join("tier").join(name).join("config.toml");
         let mut file = OpenOptions::new().append(true).open(config("node-0")).unwrap();
-        let (cert_text, key_text) = (cert.display(), key.display());
+        let cert_text = cert.display();
+        let key_text = key.display();
         writeln!(file, "[edge.tls]\nlisten = \"{free}\"\ncert = \"{cert_text}\"").unwrap();
         writeln!(file, "key = \"{key_text}\"").unwrap();
         let tier = folder.join("tier");
@@ -92,7 +93,8 @@ impl TlsNodeFixture {
 
 fn certificate(folder: &Path) -> (PathBuf, PathBuf) {
     let certified = rcgen::generate_simple_self_signed([NAME.to_owned()]).unwrap();
-    let (cert, key) = (folder.join("edge.pem"), folder.join("edge.key"));
+    let cert = folder.join("edge.pem");
+    let key = folder.join("edge.key");
     std::fs::write(&cert, certified.cert.pem()).unwrap();
     std::fs::write(&key, certified.signing_key.serialize_pem()).unwrap();
     (cert, key)

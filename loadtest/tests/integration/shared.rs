@@ -46,8 +46,10 @@ fn merge_command(folder: &Path, numbers: &[usize]) -> String {
 
 #[tokio::test]
 async fn three_processes_report_as_one() {
-    let (origin, folder) = (RunningTestOrigin::plain().await, tempfile::tempdir().unwrap());
-    let (edge, folder) = (origin.url(), folder.path());
+    let origin = RunningTestOrigin::plain().await;
+    let folder = tempfile::tempdir().unwrap();
+    let edge = origin.url();
+    let folder = folder.path();
     let alone = loadtest(&format!("run {} --json", flags(&edge))).await.json();
     let (one, two, three) = tokio::join!(
         run_share(&edge, 1, folder),
@@ -90,8 +92,10 @@ async fn three_processes_report_as_one() {
 
 #[tokio::test]
 async fn merge_rejects_missing_repeated_and_foreign_shares() {
-    let (origin, folder) = (RunningTestOrigin::plain().await, tempfile::tempdir().unwrap());
-    let (edge, folder) = (origin.url(), folder.path());
+    let origin = RunningTestOrigin::plain().await;
+    let folder = tempfile::tempdir().unwrap();
+    let edge = origin.url();
+    let folder = folder.path();
     tokio::join!(run_share(&edge, 1, folder), run_share(&edge, 2, folder));
     fs::copy(folder.join("1.sums"), folder.join("3.sums")).unwrap();
     let output = loadtest(&merge_command(folder, &[1, 2])).await;
@@ -112,8 +116,10 @@ async fn merge_rejects_missing_repeated_and_foreign_shares() {
 
 #[tokio::test]
 async fn workers_are_started_and_their_results_merged() {
-    let (origin, folder) = (RunningTestOrigin::plain().await, tempfile::tempdir().unwrap());
-    let (edge, html) = (origin.url(), folder.path().join("r.html"));
+    let origin = RunningTestOrigin::plain().await;
+    let folder = tempfile::tempdir().unwrap();
+    let edge = origin.url();
+    let html = folder.path().join("r.html");
     let line = format!("run {} --workers 3 --json --html {}", flags(&edge), html.display());
     let output = loadtest(&line).await;
     assert_eq!(output.code, 0, "{output:?}");
@@ -206,7 +212,8 @@ fn children(child: &Child) -> Vec<(PathBuf, String)> {
 
 /// Starts a run with three workers, and returns it and the workers once they are sending requests.
 async fn start_three_workers(origin: &RunningTestOrigin) -> (Child, Vec<(PathBuf, String)>) {
-    let (url, seed) = (origin.url(), SEED.to_string());
+    let url = origin.url();
+    let seed = SEED.to_string();
     let words = ["run", "--edge", &url, "--seed", &seed, "--duration", "1h", "--sizes", "100:1"];
     let child = start(&[&words[..], &["--workers", "3"]].concat());
     while origin.stats().await.totals.requests < 200 {

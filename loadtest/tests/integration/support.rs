@@ -45,7 +45,8 @@ impl RunningTestOrigin {
 
     pub(crate) async fn start(scenario: OriginScenario) -> Self {
         let origin = DemoOriginServer::bind(&scenario).unwrap();
-        let (stop, tasks) = (CancellationToken::new(), TaskGroup::new());
+        let stop = CancellationToken::new();
+        let tasks = TaskGroup::new();
         let address = origin.address();
         tasks.spawn(origin.serve(stop.clone()));
         Self { address, stop, tasks }
@@ -270,8 +271,10 @@ async fn respond(mut stream: TcpStream, behaviour: EdgeBehaviour, seen: Arc<Atom
     }
     let mut body = expected_bytes(path);
     let mut more = format!("ETag: {}\r\n", ContentGenerator::new(SEED).etag(path).unwrap());
-    let (size, half) = (body.len(), body.len() / 2);
-    let (mut status, mut length) = ("200 OK", size);
+    let size = body.len();
+    let half = body.len() / 2;
+    let mut status = "200 OK";
+    let mut length = size;
     match behaviour {
         EdgeBehaviour::Correct => {}
         EdgeBehaviour::FlippedByte => body[half] ^= 1,

@@ -271,7 +271,8 @@ impl ControlClient {
 fn refused(address: String, status: StatusCode, bytes: &[u8]) -> CallError {
     let body: Value = serde_json::from_slice(bytes).unwrap_or_default();
     let field = |key: &str| body["error"][key].as_str().unwrap_or_default().to_owned();
-    let (status, code) = (status.as_u16(), field("code"));
+    let status = status.as_u16();
+    let code = field("code");
     let lacks_room = field("rule") == PIN_QUOTA_RULE;
     CallError::Refused {
         address,

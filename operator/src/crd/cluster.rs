@@ -195,7 +195,8 @@ pub struct Monitor {
 
 impl Default for Monitor {
     fn default() -> Self {
-        let (interval, cluster_label) = ("15s".to_owned(), "cluster".to_owned());
+        let interval = "15s".to_owned();
+        let cluster_label = "cluster".to_owned();
         Self { labels: BTreeMap::new(), interval, cluster_label }
     }
 }

@@ -141,7 +141,8 @@ mod tests {
             ("s:2", None, Some("sha256:a"), "s:2@sha256:a"),
             ("s@sha256:b", None, Some("sha256:a"), "s@sha256:b"),
         ] {
-            let (tag, digest) = (tag.map(str::to_owned), digest.map(str::to_owned));
+            let tag = tag.map(str::to_owned);
+            let digest = digest.map(str::to_owned);
             let image =
                 Image { repository: repository.to_owned(), tag, digest, ..Image::default() };
             assert_eq!(image.reference(), expected);

@@ -167,7 +167,8 @@ mod tests {
         let root = &crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
         let mut spec = root["properties"]["spec"].clone();
         spec["properties"].as_object_mut().unwrap().remove("clusterRef").unwrap();
-        let (mut pending, mut found) = (vec![(Vec::new(), spec)], Vec::new());
+        let mut pending = vec![(Vec::new(), spec)];
+        let mut found = Vec::new();
         while let Some((path, schema)) = pending.pop() {
             let members = [(ITEM, &schema["items"]), ("any", &schema["additionalProperties"])];
             for (step, inner) in properties(&schema).chain(members) {

@@ -97,7 +97,8 @@ impl PodCache {
     ) -> Result<Pods> {
         let namespace = names::namespace(neighbour);
         let watch = self.find_watch(&namespace).ok_or(Error::PodWatch)?;
-        let (written, mut seen) = (watch.written.load(Ordering::Relaxed), watch.seen.subscribe());
+        let written = watch.written.load(Ordering::Relaxed);
+        let mut seen = watch.seen.subscribe();
         let caught_up = seen.wait_for(|seen| *seen >= Some(written));
         if tokio::time::timeout(CATCH_UP_TIMEOUT, caught_up).await.is_err() {
             return Err(Error::PodWatch);
@@ -117,7 +118,8 @@ impl PodWatch {
         let roles = format!("{}={}", names::ROLE, names::NODE);
         let config = watcher::Config::default().labels(&roles).page_size(PAGE_PODS_MAX);
         let mut events = pin!(watcher(api, config).default_backoff());
-        let (mut listed, mut version) = (HashMap::new(), 0);
+        let mut listed = HashMap::new();
+        let mut version = 0;
         while let Some(event) = events.next().await {
             match event {
                 // A list contains all earlier writes, even to pods that no longer exist.
@@ -146,7 +148,8 @@ impl PodWatch {
     }
 
     fn update(&self, pod: Pod, change: fn(&mut HashMap<String, Pods>, Pod)) {
-        let (pool, version) = (find_pool(&pod), resource_version(&pod));
+        let pool = find_pool(&pod);
+        let version = resource_version(&pod);
         change(&mut self.by_namespace.lock(), pod);
         self.seen.send_modify(|seen| *seen = (*seen).max(Some(version)));
         self.changed.lock().extend(pool);
@@ -193,8 +196,8 @@ fn remove_pod(all: &mut HashMap<String, Pods>, pod: Pod) {
 /// Drops the fields that the operator does not read: PURE. Annotates a DaemonSet's pod with its
 /// Kubernetes node, like the pods that the operator creates.
 fn strip_unused_fields(mut pod: Pod) -> Pod {
-    if let Some(machine) =
-        placement::find_pinned(&pod).filter(|_| super::pods::is_from_daemon_set(&pod))
+    if let Some(machine) = placement::find_pinned(&pod)
+        && super::pods::is_from_daemon_set(&pod)
     {
         pod.annotations_mut().insert(names::MACHINE.to_owned(), machine);
     }
@@ -276,7 +279,8 @@ mod tests {
 
     #[tokio::test]
     async fn reader_waits_for_the_first_list_and_for_own_writes() {
-        let (cache, first) = (PodCache::default(), pod("a", names::NODE, 5));
+        let cache = PodCache::default();
+        let first = pod("a", names::NODE, 5);
         let watch = cache.add_watch(None);
         let count = || cache.list(&first, &[]).now_or_never().map(|pods| pods.unwrap().len());
         assert_eq!(count(), None);

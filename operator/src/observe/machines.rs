@@ -51,8 +51,8 @@ impl From<NodeWithoutStatus> for Machine {
         let is_departing = spec.unschedulable == Some(true)
             || metadata.deletion_timestamp.is_some()
             || taints.iter().any(|taint| DEPARTURE_TAINTS.contains(&&*taint.key));
-        let (name, labels) =
-            (metadata.name.unwrap_or_default(), metadata.labels.unwrap_or_default());
+        let name = metadata.name.unwrap_or_default();
+        let labels = metadata.labels.unwrap_or_default();
         Self { name, labels, taints, is_departing }
     }
 }

@@ -77,7 +77,8 @@ pub async fn cluster(context: &Context, cluster: &CacheCluster) -> Result<Cluste
     members.retain(|member| is_owned(cluster, member));
     pods.retain(|pod| is_owned(cluster, pod));
     let pods: Pods = pods.into_iter().map(|pod| (pod.name_any(), Arc::new(pod))).collect();
-    let (volumes, now_s) = (by_name(volumes), unix_s());
+    let volumes = by_name(volumes);
+    let now_s = unix_s();
     members.extend(orphans(cluster, now_s, &members, &pods, &volumes));
     let caller = caller(context, cluster).await?;
     let hosts = pods.values().filter_map(|pod| pods::address(pod)).map(|host| (host, host));
@@ -233,7 +234,7 @@ impl ClusterSnapshot {
         let tier = self.tier.as_ref().map(|(_, tier)| tier);
         let status = cluster.status.clone().unwrap_or_default();
         let leader = tier.and_then(TierReport::leader).map(|leader| &leader.name);
-        let since_s = status.leader_since.filter(|_| status.leader.as_ref() == leader);
+        let since_s = if status.leader.as_ref() == leader { status.leader_since } else { None };
         let away = status.conditions.iter().find(|c| c.type_ == "Available" && c.status == "False");
         let away_since_s = away.map(|condition| condition.last_transition_time.0.as_second());
         ObservedTier {
@@ -242,7 +243,7 @@ impl ClusterSnapshot {
             members: self.members.iter().map(|member| self.member(cluster, member)).collect(),
             tier: tier.cloned(),
             leader_since_s: leader.map(|_| since_s.unwrap_or(self.now_s)),
-            tier_away_since_s: away_since_s.filter(|_| tier.is_none()),
+            tier_away_since_s: if tier.is_none() { away_since_s } else { None },
             refusal: None,
         }
     }
@@ -271,7 +272,8 @@ impl ClusterSnapshot {
     }
 
     fn member(&self, cluster: &CacheCluster, member: &CacheMember) -> SuperNodeFacts {
-        let (name, status) = (member.name_any(), member.status.clone().unwrap_or_default());
+        let name = member.name_any();
+        let status = member.status.clone().unwrap_or_default();
         let tier = self.tier.as_ref().map(|(_, tier)| tier);
         let it = tier.and_then(|tier| tier.member(&name));
         let claim = self.volumes.get(&names::volume(&name));

@@ -52,7 +52,7 @@ pub fn is_from_daemon_set(pod: &Pod) -> bool {
 /// operators left that choice to the scheduler.
 pub fn machine(pod: &Pod) -> Option<String> {
     let scheduled = pod.spec.as_ref().and_then(|spec| spec.node_name.as_ref());
-    let scheduled = scheduled.filter(|_| pod.labels().contains_key(names::PER_MACHINE));
+    let scheduled = if pod.labels().contains_key(names::PER_MACHINE) { scheduled } else { None };
     pod.annotations().get(names::MACHINE).or(scheduled).cloned()
 }
 
@@ -69,7 +69,8 @@ pub fn has_edited_image(pod: &Pod) -> bool {
 /// The admin listener of a pod's member, if it can be called.
 pub fn address(pod: &Pod) -> Option<AdminListener> {
     let callable = pod.metadata.deletion_timestamp.is_none() && is_running(pod);
-    let ip = pod.status.as_ref()?.pod_ip.as_ref().filter(|_| callable)?.parse().ok()?;
+    let ip = if callable { pod.status.as_ref()?.pod_ip.as_ref() } else { None };
+    let ip = ip?.parse().ok()?;
     Some(AdminListener { ip, https: pods::speaks_https(pod) })
 }
 

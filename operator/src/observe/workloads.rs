@@ -182,7 +182,8 @@ fn items(list: &Value) -> impl Iterator<Item = &Value> {
 
 /// The spec of the pods that an object runs or may start; `None` if it is finished: PURE.
 fn find_pod_spec<'a>(kind: &str, object: &'a DynamicObject) -> Option<&'a Value> {
-    let (spec, status) = (&object.data["spec"], &object.data["status"]);
+    let spec = &object.data["spec"];
+    let status = &object.data["status"];
     let is_final =
         |it: &Value| it["status"] == "True" && (it["type"] == "Complete" || it["type"] == "Failed");
     match kind {
@@ -249,7 +250,8 @@ mod tests {
         assert_eq!(images("Deployment", workload.clone()), all);
         assert_eq!(images("CronJob", json!({ "spec": { "jobTemplate": workload } })), all);
 
-        let (mut job, mut history) = (workload.clone(), workload);
+        let mut job = workload.clone();
+        let mut history = workload;
         job["status"] = json!({ "conditions": [{ "type": "Complete", "status": "True" }] });
         history["metadata"]["ownerReferences"] =
             json!([{ "apiVersion": "apps/v1", "kind": "Deployment", "name": "a", "uid": "1" }]);

@@ -22,7 +22,8 @@ pub(super) fn add_joining(
         !member.is_departing() && can_join && !voter
     };
     let Some(member) = observed.members.iter().find(joins) else { return false };
-    let (name, expect) = (member.name.clone(), tier.mark.clone());
+    let name = member.name.clone();
+    let expect = tier.mark.clone();
     if member.is_stuck() {
         plan.push_ready(Op::DeletePod { member: name }, roll::STUCK);
     } else if let Some(learner) = member.in_tier(tier) {
@@ -41,7 +42,9 @@ pub(super) fn add_joining(
 
 /// Makes a learner a voter.
 fn promote(observed: &ObservedTier, tier: &TierReport, learner: &TierMemberState, plan: &mut Plan) {
-    let (name, id, expect) = (&learner.name, learner.id.clone(), tier.mark.clone());
+    let name = &learner.name;
+    let id = learner.id.clone();
+    let expect = tier.mark.clone();
     let caught_up = gate(Gate::CaughtUp, learner.is_healthy(), || match learner.lag {
         _ if !learner.up => format!("{name} is down"),
         Some(lag) => format!("{name} is {lag} positions behind"),
@@ -56,7 +59,8 @@ fn promote(observed: &ObservedTier, tier: &TierReport, learner: &TierMemberState
         return plan.push_gated(op, why, ready);
     }
     // Check the quorum as it will be with the new voter, which is up.
-    let (all, up) = (tier.voters().count() + 1, tier.voters_up() + 1);
+    let all = tier.voters().count() + 1;
+    let up = tier.voters_up() + 1;
     let next = gate(Gate::Quorum, up > all / 2, || format!("{up} of {all} voters would be up"));
     let op = Op::Promote { member: name.clone(), id, expect };
     plan.push_gated(op, "it has no vote yet", ready.and(next));

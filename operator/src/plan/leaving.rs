@@ -85,7 +85,8 @@ pub(super) fn stopped(pod: &Pod) -> GateResult {
 
 /// Deletes a super-node that the tier has removed: first its pod, so that it cannot join again.
 fn delete(member: &SuperNodeFacts, plan: &mut Plan) {
-    let (name, why) = (member.name.clone(), "it is out of the tier");
+    let name = member.name.clone();
+    let why = "it is out of the tier";
     match &member.pod {
         Some(pod) if pod.terminating => {
             plan.push_gated(Op::DeleteMember { member: name }, why, stopped(pod));
@@ -155,7 +156,10 @@ fn loss(
         return Some((VOLUME_LOST, lasting));
     }
     let ready = |pod: &Pod| pod.ready_since_s.is_some() && !pod.terminating;
-    let since_s = member.silent_since_s.filter(|_| !member.pod.as_ref().is_some_and(ready))?;
+    let since_s = member.silent_since_s?;
+    if member.pod.as_ref().is_some_and(ready) {
+        return None;
+    }
     (observed.now_s.saturating_sub(since_s) >= wanted.replace_after_s.max(LOST_AFTER_S))
         .then_some(("it has been unreachable for spec.superNodes.replaceAfterSeconds", Ok(())))
 }
@@ -165,7 +169,8 @@ fn can_be_given_up(tier: &TierReport, it: &TierMemberState) -> GateResult {
     if tier.has_quorum() {
         return Ok(());
     }
-    let (up, all) = (tier.voters_up(), tier.voters().count());
+    let up = tier.voters_up();
+    let all = tier.voters().count();
     let detail = format!(
         "only {up} of {all} voters are up, so that {} cannot be given up; bring one back, or recover from \
          one survivor with `shoal recover`",

@@ -218,8 +218,8 @@ fn choose_replacement(
     is_alone: bool,
 ) -> (Op, GateResult) {
     let name = &node.name;
-    let (drain, delete) =
-        (Op::DrainNode { node: name.clone() }, Op::DeletePod { member: name.clone() });
+    let drain = Op::DrainNode { node: name.clone() };
+    let delete = Op::DeletePod { member: name.clone() };
     let Some(machine) = &node.machine else { return (drain, Ok(())) };
     let op = if node.keeps_volume() || is_alone { delete } else { drain };
     let loses_copies = is_alone && !node.keeps_volume() && !node.earlier;

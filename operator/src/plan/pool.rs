@@ -174,7 +174,7 @@ impl ObservedPool {
     }
 
     pub(super) fn is_available(&self, wanted: &DesiredPool, node: &PoolNodeFacts) -> bool {
-        let since = node.ready_since_s.filter(|_| !node.terminating && !node.leaving);
+        let since = if !node.terminating && !node.leaving { node.ready_since_s } else { None };
         since.is_some_and(|since| self.now_s.saturating_sub(since) >= wanted.min_ready_s)
     }
 }
@@ -240,7 +240,9 @@ fn replace_ended(observed: &ObservedPool, wanted: &DesiredPool, plan: &mut Plan)
     // A leaving node with a volume runs once more, to hand over the last copies on that volume.
     for node in observed.nodes.iter().filter(|node| !node.leaving || node.volume) {
         let name = node.name.clone();
-        if let Some(since_s) = node.away_since_s.filter(|_| node.keeps_volume()) {
+        if let Some(since_s) = node.away_since_s
+            && node.keeps_volume()
+        {
             delete_if_lost(observed, node, since_s, wanted, plan);
         } else if node.ended && !node.terminating {
             let why = "its pod ended and will not run again";
@@ -267,7 +269,8 @@ pub(super) fn delete_if_lost(
     wanted: &DesiredPool,
     plan: &mut Plan,
 ) {
-    let (for_s, limit_s) = (observed.now_s.saturating_sub(since_s), wanted.replace_after_s);
+    let for_s = observed.now_s.saturating_sub(since_s);
+    let limit_s = wanted.replace_after_s;
     let lost = gate(Gate::MachineAway, for_s >= limit_s, || {
         let name = &node.name;
         format!("{name} gets an empty volume after spec.replaceAfterSeconds ({limit_s} s)")
@@ -365,7 +368,8 @@ fn resize(observed: &ObservedPool, wanted: &DesiredPool, plan: &mut Plan) {
 /// Drains the next surplus or outdated node. `replaced` are the nodes whose pods are being replaced
 /// now; they can leave afterwards.
 fn drain_next(observed: &ObservedPool, wanted: &DesiredPool, replaced: &[String]) -> Option<Step> {
-    let (node, staying) = (next_to_leave(observed, wanted)?, observed.staying().count());
+    let node = next_to_leave(observed, wanted)?;
+    let staying = observed.staying().count();
     let surplus = staying > wanted.size;
     if replaced.contains(&node.name) || node.will_restart() || (!surplus && node.current) {
         return None;
@@ -381,7 +385,8 @@ fn drain_next(observed: &ObservedPool, wanted: &DesiredPool, replaced: &[String]
     let few = gate(Gate::OneAtATime, !node.running || draining < limit, || {
         format!("{draining} nodes are already handing off")
     });
-    let few = few.and(admitted(observed.refusal.as_ref().filter(|_| !surplus && node.running)));
+    let few =
+        few.and(admitted(if !surplus && node.running { observed.refusal.as_ref() } else { None }));
     let gates = few.and_then(|()| enough_without(observed, wanted, node, wanted.max_unavailable));
     Some(Step { op: Op::DrainNode { node: node.name.clone() }, why, blocked: gates.err() })
 }

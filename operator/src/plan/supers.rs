@@ -21,7 +21,9 @@ pub fn plan(observed: &ObservedTier, wanted: &DesiredTier) -> Plan {
                 // A pod that does not run anyway can be restarted without harm.
                 let stuck = observed.members.iter().find(|member| member.is_stuck());
                 let restarts = !wanted.on_delete && observed.tier.is_none();
-                if let Some(member) = stuck.filter(|_| restarts) {
+                if let Some(member) = stuck
+                    && restarts
+                {
                     plan.push_ready(Op::DeletePod { member: member.name.clone() }, roll::STUCK);
                 }
                 wait_for_tier(observed, wanted, blocked, &mut plan);
@@ -105,7 +107,8 @@ fn usable_tier<'a>(
         return blocked(Gate::TierUnknown, "no super-node reports the tier's members".to_owned());
     };
     if tier.cluster_id != wanted.cluster_id {
-        let (theirs, ours) = (&tier.cluster_id, &wanted.cluster_id);
+        let theirs = &tier.cluster_id;
+        let ours = &wanted.cluster_id;
         let detail = format!("the tier is cluster {theirs:?}, this one is {ours:?}");
         return blocked(Gate::ClusterId, detail);
     }

@@ -19,7 +19,8 @@ const OPERATION: &str = "adopt an object without an owner";
 /// Adopts restored super-nodes. Fails while some have no CacheMember yet, because the cluster would be
 /// founded a second time.
 pub(super) async fn adopt_super_nodes(context: &Context, cluster: &CacheCluster) -> Result {
-    let (name, owners) = (cluster.name_any(), names::owned_by(cluster).unwrap_or_default());
+    let name = cluster.name_any();
+    let owners = names::owned_by(cluster).unwrap_or_default();
     let supers = [(names::CLUSTER, &*name), (names::ROLE, names::SUPER)];
     let mut members = BTreeSet::new();
     for member in context.list::<CacheMember>(cluster, &supers).await.during(OPERATION)? {
@@ -55,7 +56,9 @@ pub(super) async fn adopt_nodes(
     cluster: &CacheCluster,
     all: &Pods,
 ) -> bool {
-    let (context, pool, mut work) = (parts.context, parts.object, Vec::new());
+    let context = parts.context;
+    let pool = parts.object;
+    let mut work = Vec::new();
     for (name, pod) in all.iter().filter(|(_, pod)| pod.metadata.deletion_timestamp.is_none()) {
         let owners = pod.owner_references();
         let has_pool = owners.iter().any(|owner| owner.kind == CachePool::kind(&()));
@@ -84,7 +87,9 @@ async fn adopt_node(
         // A pod without owners was restored from a backup, together with the cluster's secrets.
         patch["annotations"][names::CLUSTER_UID] = json!(cluster.uid());
     }
-    if let Some(machine) = pods::machine(pod).filter(|_| pods::is_from_daemon_set(pod)) {
+    if let Some(machine) = pods::machine(pod)
+        && pods::is_from_daemon_set(pod)
+    {
         let zone = zones::machine_zone(context, &machine).await?;
         patch["annotations"][names::ZONE_LINE] = format!("{zone}\n").into();
         patch["labels"][names::ZONE] = zone.into();

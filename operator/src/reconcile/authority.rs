@@ -109,7 +109,8 @@ impl Ca {
     }
 
     fn secret(&self, cluster: &CacheCluster) -> Secret {
-        let (name, trusted) = (cluster.name_any(), self.trusted());
+        let name = cluster.name_any();
+        let trusted = self.trusted();
         let mut data = vec![(CA_KEY, trusted.as_str()), (SIGNING_KEY, self.signer.key.as_str())];
         if !self.other.key.is_empty() {
             data.push((NEXT_KEY, &self.other.key));
@@ -136,7 +137,8 @@ pub(super) async fn read(context: &Context, cluster: &CacheCluster) -> Result<Op
     let name = names::authority_secret(&cluster.name_any());
     let secret = context.api::<Secret>(cluster).get_opt(&name).await.during("read the CA")?;
     let own = cluster.spec.tls.issuer == Issuer::Operator;
-    Ok(secret.filter(|_| own).map(|secret| Ca::parse(&secret)))
+    let secret = if own { secret } else { None };
+    Ok(secret.map(|secret| Ca::parse(&secret)))
 }
 
 /// Creates the cluster's first CA.
@@ -170,7 +172,8 @@ async fn wanted(context: &Context, cluster: &CacheCluster) -> Result<(String, Op
 /// Creates the CA that the spec asks for; returns it with its source.
 async fn create(context: &Context, cluster: &CacheCluster) -> Result<(Authority, String)> {
     let (source, own) = wanted(context, cluster).await?;
-    let (now_s, id) = (unix_s(), names::cluster_id(cluster));
+    let now_s = unix_s();
+    let id = names::cluster_id(cluster);
     let authority = match own {
         Some(own) => certs::create_signed_authority(now_s, &id, &own)?,
         None => certs::create_authority(now_s, &id)?,

@@ -41,7 +41,8 @@ pub(super) async fn ensure<K: Writable>(
             observe::may_act(cluster) && !request(context, cluster, owner, name).await?;
         return Ok(if is_pending { 0 } else { i64::MAX });
     }
-    let (secret_name, now_s) = (names::certificate(name), unix_s());
+    let secret_name = names::certificate(name);
+    let now_s = unix_s();
     let existing =
         context.api::<Secret>(cluster).get_opt(&secret_name).await.during("read a certificate")?;
     let seconds = |key: &str| existing.as_ref()?.annotations().get(key)?.parse::<i64>().ok();
@@ -59,10 +60,12 @@ pub(super) async fn ensure<K: Writable>(
         renew_before_s: i64::from(tls.renew_before_hours) * HOUR_S,
     };
     let id = names::cluster_id(cluster);
-    let (trusted, issued) = (ca.trusted(), certs::issue(now_s, &ca.signer, &id, name, terms)?);
+    let trusted = ca.trusted();
+    let issued = certs::issue(now_s, &ca.signer, &id, name, terms)?;
     let data = [(CA_KEY, &*trusted), ("tls.crt", &*issued.cert), ("tls.key", &*issued.key)];
     let mut secret = shared::secret(owner, &cluster.name_any(), secret_name, &data);
-    let (renew_at, issued_at) = (issued.renew_at_s.to_string(), now_s.to_string());
+    let renew_at = issued.renew_at_s.to_string();
+    let issued_at = now_s.to_string();
     let annotations = [(names::RENEW_AT, &*renew_at), (names::ISSUED_AT, &*issued_at)];
     secret.metadata.annotations = Some(names::map(annotations));
     context.metrics.certificates.inc();
@@ -97,7 +100,8 @@ pub(super) async fn copy_ca(
     if found.is_empty() {
         return Ok(());
     }
-    let (name, pem) = (cluster.name_any(), String::from_iter(found));
+    let name = cluster.name_any();
+    let pem = String::from_iter(found);
     let own = names::authority_secret(&name);
     let secret = shared::secret(cluster, &name, own, &[(CA_KEY, &pem)]);
     context.ensure(&secret).await.during("write the CA of cert-manager's certificates")

@@ -46,7 +46,8 @@ pub(super) async fn check_default(
     cluster: &CacheCluster,
 ) -> Result<Option<ConditionReason>> {
     let Some(tls) = &cluster.spec.client_tls else { return Ok(None) };
-    let (name, cluster_name) = (&tls.secret_name, cluster.name_any());
+    let name = &tls.secret_name;
+    let cluster_name = cluster.name_any();
     let Err(fault) = read_pair(context, cluster, name).await? else { return Ok(None) };
     let message = format!(
         "spec.clientTls of the CacheCluster {cluster_name} names the secret {name}, which {fault}: \
@@ -64,7 +65,8 @@ pub(super) async fn copy_extra_certificates(
 ) -> Result<Option<ConditionReason>> {
     const OPERATION: &str = "copy the certificates for clients";
     let Some(tls) = &cluster.spec.client_tls else { return Ok(None) };
-    let (copies, mut faults) = (names::client_certificates(&cluster.name_any()), Vec::new());
+    let copies = names::client_certificates(&cluster.name_any());
+    let mut faults = Vec::new();
     for (index, copy) in copies.iter().enumerate() {
         let secret = shared::secret(cluster, &cluster.name_any(), copy.clone(), &[]);
         let existing = context.get_owned(&secret).await.during(OPERATION)?;

@@ -40,7 +40,9 @@ pub async fn reconcile(cluster: Arc<CacheCluster>, context: Arc<Context>) -> Res
     if cluster.metadata.deletion_timestamp.is_some() {
         return Ok(Action::await_change());
     }
-    let (context, cluster, name) = (&*context, &*cluster, cluster.name_any());
+    let context = &*context;
+    let name = cluster.name_any();
+    let cluster = &*cluster;
     if !cluster.status.as_ref().is_some_and(|status| status.founded) {
         adoption::adopt_super_nodes(context, cluster).await?;
     }
@@ -144,13 +146,16 @@ async fn reconcile_service(
     parts: &mut ReconcileParts<'_, CacheCluster>,
     seen: &ClusterSnapshot,
 ) -> Result<ServiceState> {
-    let (context, cluster, name) = (parts.context, parts.object, parts.object.name_any());
+    let context = parts.context;
+    let cluster = parts.object;
+    let name = parts.object.name_any();
     let nodes = context.pods.list(cluster, &[(names::CLUSTER, &name)]).await?;
     let is_down = |name: &String| seen.down_nodes.contains(name);
     let ready = nodes.iter().find(|(name, pod)| {
         pods::address(pod).is_some() && pods::unready_since(pod).is_none() && !is_down(name)
     });
-    let (mut lacks_nodes, mut lost) = (false, None);
+    let mut lacks_nodes = false;
+    let mut lost = None;
     if let Some((_, node)) = ready {
         lost = departures::find_lost_pins(seen, node).await;
     } else {
@@ -159,7 +164,8 @@ async fn reconcile_service(
         lacks_nodes = pools.iter().flatten().any(wants_nodes);
     }
     parts.run("lost nodes", departures::declare_lost(context, cluster, seen, &nodes)).await;
-    let (mut unusable, mut pinned) = (None, (true, None));
+    let mut unusable = None;
+    let mut pinned = (true, None);
     let copied = async {
         client_tls::copy_extra_certificates(context, cluster).await.map(|it| unusable = it)
     };
@@ -315,7 +321,8 @@ fn member_status(
     facts: &ObservedTier,
 ) -> MemberStatus {
     let before = member.status.clone().unwrap_or_default();
-    let (name, generation) = (&fact.name, member.metadata.generation);
+    let name = &fact.name;
+    let generation = member.metadata.generation;
     let tier = facts.tier.as_ref();
     let entry = tier.and_then(|tier| tier.member(name));
     let removed = tier.zip(fact.id.as_ref()).is_some_and(|(tier, id)| tier.removed.contains(id));

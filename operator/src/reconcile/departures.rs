@@ -37,16 +37,17 @@ fn find_machine(pod: &Pod) -> Option<&String> {
 
 /// Cordons the nodes of departing Kubernetes nodes, and uncordons the others.
 pub(super) async fn sync_cordons(parts: &mut ReconcileParts<'_, CachePool>, seen: &PoolSnapshot) {
-    let (context, mut work) = (parts.context, Vec::new());
+    let context = parts.context;
+    let mut work = Vec::new();
     let Some(machines) = context.machines.list() else { return };
     for (name, pod) in seen.pods.iter().filter(|(_, pod)| pods::unready_since(pod).is_none()) {
         let machine = find_machine(pod).and_then(|name| machines.get(name));
         // A restart ends a cordon.
         let started = pods::container(pod)
             .and_then(|it| it.state.as_ref()?.running.as_ref()?.started_at.as_ref());
-        let wanted = started
-            .filter(|_| machine.is_some_and(|it| it.is_departing))
-            .map(|at| at.0.to_string());
+        let departing_since =
+            if machine.is_some_and(|it| it.is_departing) { started } else { None };
+        let wanted = departing_since.map(|at| at.0.to_string());
         if pod.annotations().get(names::CORDONED) != wanted.as_ref() && work.len() < CORDONS_MAX {
             work.push((format!("cordon {name}"), async move {
                 let method = if wanted.is_some() { Method::POST } else { Method::DELETE };

@@ -29,7 +29,8 @@ struct RouteChange {
 
 /// Applies a pool's service, Ingress and route.
 pub(super) async fn ensure(parts: &mut ReconcileParts<'_, CachePool>, cluster: &CacheCluster) {
-    let (context, pool) = (parts.context, parts.object);
+    let context = parts.context;
+    let pool = parts.object;
     let name = names::front(&pool.name_any());
     let service = front::service(cluster, pool);
     let service = async { context.ensure_or_delete(pool, &name, service).await.during(OPERATION) };
@@ -114,8 +115,9 @@ mod tests {
         };
         for (before, after) in (0..64).flat_map(|before| (0..64).map(move |after| (before, after)))
         {
-            let (mut routed, wanted, staying) =
-                (split(before), split(after), split(before & after));
+            let mut routed = split(before);
+            let wanted = split(after);
+            let staying = split(before & after);
             let change = |index: usize| {
                 let spec = serde_json::from_value(json!({ "hostnames": wanted[index] })).unwrap();
                 let route = (!wanted[index].is_empty()).then(|| HTTPRoute::new("route", spec));

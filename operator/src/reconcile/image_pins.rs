@@ -34,7 +34,8 @@ pub(super) async fn reconcile_image_pins(
     context: &Context,
     cluster: &CacheCluster,
 ) -> Result<(bool, Option<ConditionReason>)> {
-    let (namespace, name) = (names::namespace(cluster), cluster.name_any());
+    let namespace = names::namespace(cluster);
+    let name = cluster.name_any();
     let objects = context.pins.find_objects(cluster);
     let own = objects.iter().filter_map(|it| it.0.as_ref().ok());
     let own = own.filter(|pin| is_owned(cluster, *pin) || is_restored(pin));
@@ -104,7 +105,8 @@ async fn create(context: &Context, pin: &CachePin) -> Result {
 
 /// Sets the spec and the annotation, and removes the fields that `wanted` lacks.
 async fn update(context: &Context, pin: &CachePin, wanted: &CachePin) -> Result {
-    let (mut spec, before) = (json!(wanted.spec), json!(pin.spec));
+    let mut spec = json!(wanted.spec);
+    let before = json!(pin.spec);
     for key in before.as_object().into_iter().flat_map(|fields| fields.keys()) {
         if spec.get(key).is_none() {
             spec[key] = Value::Null;

@@ -158,7 +158,8 @@ impl<'a> SiteList<'a> {
 
     /// Why the cluster does not accept a site; `None` if it does.
     pub(super) async fn refusal(&self, site: &CacheSite) -> Result<Option<String>> {
-        let (own, name) = (names::namespace(site), self.cluster.name_any());
+        let own = names::namespace(site);
+        let name = self.cluster.name_any();
         let space = names::namespace(self.cluster);
         if !self.accepts(&own).await? {
             return Ok(Some(format!(

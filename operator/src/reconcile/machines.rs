@@ -203,7 +203,8 @@ async fn find_obstacles(
     facts: &ObservedPool,
     observed: &mut ObservedMachines,
 ) {
-    let (all, options) = (context.machines.list().unwrap_or_default(), &pool.spec.pod);
+    let all = context.machines.list().unwrap_or_default();
+    let options = &pool.spec.pod;
     let staying = || facts.with_pods().filter(|it| it.running && !it.leaving && !it.unreachable);
     let is_alone = staying().count() == 1;
     for node in staying().filter(|node| !node.current) {

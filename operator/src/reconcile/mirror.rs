@@ -47,7 +47,8 @@ pub(super) async fn find_problem(
     if let Some(report) = mirror::report(pods.values().map(Arc::as_ref)) {
         return Some(("RegistryMirror", report));
     }
-    let (now_s, generation) = (unix_s(), pool.metadata.generation);
+    let now_s = unix_s();
+    let generation = pool.metadata.generation;
     let mut check = context.with_pool_memory(pool, |memory| memory.mirror_check.clone());
     if check.generation == generation && now_s - check.at_s < CHECK_EVERY_S {
         return check.problem;
@@ -64,7 +65,8 @@ pub(super) async fn find_problem(
 fn find_settled(pod: &Pod, now_s: i64) -> Option<(ReadyNode, (AdminListener, &str))> {
     let ready = pods::condition(pod, "Ready").filter(|ready| ready.status == "True")?;
     let since_s = ready.last_transition_time.as_ref()?.0.as_second();
-    let (listener, machine) = (pods::address(pod)?, pod.spec.as_ref()?.node_name.as_deref()?);
+    let listener = pods::address(pod)?;
+    let machine = pod.spec.as_ref()?.node_name.as_deref()?;
     (now_s - since_s >= SETTLE_S).then(|| ((pod.name_any(), since_s), (listener, machine)))
 }
 

@@ -62,7 +62,8 @@ fn name_steps(plan: &Plan) -> impl Iterator<Item = (String, &Step)> {
 impl NodeSteps<'_> {
     /// Carries out the steps that are ready. A failed step backs off without delaying the others.
     pub(super) async fn execute_all(&self, plan: &Plan) {
-        let (mut counts, mut work) = (HashMap::new(), Vec::new());
+        let mut counts = HashMap::new();
+        let mut work = Vec::new();
         for (name, step) in name_steps(plan) {
             let count = counts.entry(step.op.name()).or_insert(0);
             if *count < STEPS_PER_KIND_MAX
@@ -81,7 +82,9 @@ impl NodeSteps<'_> {
     }
 
     async fn execute_and_record(&self, step: &Step, with_event: bool) -> Result {
-        let (pool, name, target) = (self.pool.name_any(), step.op.name(), step.op.target());
+        let pool = self.pool.name_any();
+        let name = step.op.name();
+        let target = step.op.target();
         tracing::info!(pool, step = name, target, why = step.why, "step");
         self.execute(&step.op).await?;
         if with_event {
@@ -101,7 +104,7 @@ impl NodeSteps<'_> {
             (Op::CreateNodeOn { machine }, _) => self.start(&new_name()?, Some(machine)).await,
             (Op::RestoreNode { node }, _) => {
                 let machine = volume.and_then(|volume| volume.annotations().get(names::MACHINE));
-                self.start(node, machine.filter(|_| pool.spec.per_machine)).await
+                self.start(node, if pool.spec.per_machine { machine } else { None }).await
             }
 
             (Op::DrainNode { .. }, Some(pod)) => {

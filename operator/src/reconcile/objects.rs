@@ -28,8 +28,10 @@ pub(super) async fn ensure(
     seen: &ClusterSnapshot,
     facts: &ObservedTier,
 ) -> Result {
-    let (context, cluster) = (parts.context, parts.object);
-    let (founded, tier) = (facts.founded, facts.tier.as_ref());
+    let context = parts.context;
+    let cluster = parts.object;
+    let founded = facts.founded;
+    let tier = facts.tier.as_ref();
     parts.require("Secrets", founded, secrets(context, cluster)).await?;
     let account = apply(context, shared::account(cluster), "apply the account");
     parts.require("Account", founded, account).await?;
@@ -99,7 +101,8 @@ async fn secrets(context: &Context, cluster: &CacheCluster) -> Result {
             context.merge(&existing, patch).await.during("replace the operator's token")?;
         }
     } else {
-        let (secret, token) = (format!("{}\n", random_secret()?), random_secret()?);
+        let secret = format!("{}\n", random_secret()?);
+        let token = random_secret()?;
         let mut secret = new(&[(SECRET_KEY, &secret), (TOKEN_KEY, &token)]);
         secret.metadata.annotations = Some(names::map([(names::TOKEN_REVISION, &revision)]));
         context.create(&secret).await.during("create the shared secret")?;

@@ -37,7 +37,9 @@ pub async fn reconcile(pin: Arc<CachePin>, context: Arc<Context>) -> Result<Acti
     if pin.metadata.deletion_timestamp.is_some() {
         return Ok(Action::await_change());
     }
-    let (context, pin, generation) = (&*context, &*pin, pin.metadata.generation);
+    let context = &*context;
+    let generation = pin.metadata.generation;
+    let pin = &*pin;
     // This write triggers a reconciliation, which would repeat a request that no status records yet.
     if pin.status.is_some() {
         ReconcileParts::new(context, pin).run("id", record_first_uid(context, pin)).await;
@@ -63,7 +65,8 @@ pub async fn reconcile(pin: Arc<CachePin>, context: Arc<Context>) -> Result<Acti
 /// that is being built is always polled, so that it is `Ready` soon: PURE.
 fn is_status_current(pin: &CachePin, stored: Option<&PinResponse>, now_s: i64) -> bool {
     let Some(before) = &pin.status else { return false };
-    let (mut status, generation) = (before.clone(), pin.metadata.generation);
+    let mut status = before.clone();
+    let generation = pin.metadata.generation;
     let ready = record_pin(&mut status, stored);
     status.conditions = status::conditions(&before.conditions, now_s, generation, vec![ready]);
     let due = next_attempt(stored, before.last_request.as_ref(), PinSpecFacts::from(pin), now_s);
@@ -100,7 +103,8 @@ async fn apply_pin(
     let Some(mut attempt) = next_attempt(stored.as_ref(), last, pin.into(), unix_s()) else {
         return Ok(stored);
     };
-    let (mut body, secret) = (request_body(pin), pin.spec.options.login_secret_name.as_deref());
+    let mut body = request_body(pin);
+    let secret = pin.spec.options.login_secret_name.as_deref();
     login::add_login(context, pin, secret, &[pin.spec.content.name.as_str()], &mut body).await?;
     context.pins.record_request(pin);
     let stored = match call(Method::POST, "/v1/pins", body).await {
@@ -203,7 +207,9 @@ fn record_pin(status: &mut PinStatus, stored: Option<&PinResponse>) -> Condition
         }
         _ => ("Lost", "content has no copy, and will be fetched again".to_owned()),
     };
-    if let Some(last) = status.last_request.as_mut().filter(|_| reason == "Pinned") {
+    if let Some(last) = status.last_request.as_mut()
+        && reason == "Pinned"
+    {
         last.retries = 0;
     }
     condition_update("Ready", reason == "Pinned", reason, message)
@@ -243,8 +249,9 @@ mod tests {
             serde_json::from_value(json!({ "metadata": metadata, "spec": spec, "status": status }))
                 .unwrap()
         };
-        let (ready, lost, building) =
-            (stored("ready", 2), stored("lost", 0), stored("building", 0));
+        let ready = stored("ready", 2);
+        let lost = stored("lost", 0);
+        let building = stored("building", 0);
         assert!(is_status_current(&object(&ready, 1), Some(&ready), 999));
         assert!(!is_status_current(&object(&ready, 2), Some(&ready), 999), "the spec has changed");
         let closed = PinResponse { is_closed_to_guests: true, ..stored("ready", 2) };

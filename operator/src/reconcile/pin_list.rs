@@ -91,7 +91,8 @@ impl PinCache {
     /// A cluster's CachePins, and the unparsable ones of its namespace. They may be outdated.
     pub(super) fn find_objects(&self, cluster: &CacheCluster) -> Vec<Arc<GuardedPin>> {
         let mut all: Vec<_> = self.watches.lock().iter().flat_map(Store::state).collect();
-        let (namespace, name) = (cluster.namespace(), cluster.name_any());
+        let namespace = cluster.namespace();
+        let name = cluster.name_any();
         let is_foreign = |pin: &CachePin| pin.spec.cluster_ref.name != name;
         all.retain(|it| it.namespace() == namespace && !it.0.as_ref().is_ok_and(is_foreign));
         all
@@ -110,7 +111,8 @@ impl PinCache {
 
     /// Records that the operator has requested a pin, so that its entry is no longer used.
     pub(super) fn record_request(&self, pin: &CachePin) {
-        let (mut lists, key) = (self.lists.lock(), cluster_key(pin));
+        let mut lists = self.lists.lock();
+        let key = cluster_key(pin);
         let unknown = PinResponse { state: "building".to_owned(), ..PinResponse::default() };
         match lists.get_mut(&key).and_then(|list| list.pins.as_mut()) {
             Some(pins) => drop(pins.insert(pin_id(pin), unknown)),
@@ -130,7 +132,8 @@ fn is_due(last: &ListedPins, wanted: &BTreeSet<String>, now_s: i64) -> bool {
 
 /// Lists a cluster's pins and removes the obsolete ones, if that is due.
 pub(super) async fn update_pin_list(context: &Context, cluster: &CacheCluster) {
-    let (cache, key) = (&context.pins, (names::namespace(cluster), cluster.name_any()));
+    let cache = &context.pins;
+    let key = (names::namespace(cluster), cluster.name_any());
     let wanted: BTreeSet<_> = cache.find_objects(cluster).iter().map(|it| pin_id(&**it)).collect();
     let is_current = cache.lists.lock().get(&key).is_some_and(|it| !is_due(it, &wanted, unix_s()));
     if is_current || node_listeners(context, cluster).await.unwrap_or_default().is_empty() {
@@ -142,7 +145,8 @@ pub(super) async fn update_pin_list(context: &Context, cluster: &CacheCluster) {
     if let Err(error) = &listed {
         tracing::info!(cluster = key.1, error, "cannot list or remove pins; will retry");
     }
-    let (mut lists, at_s) = (cache.lists.lock(), unix_s());
+    let mut lists = cache.lists.lock();
+    let at_s = unix_s();
     lists.retain(|_, list| at_s - list.at_s < LIST_IDLE_EVERY_S);
     lists.insert(key, ListedPins { at_s, pins: listed.ok() });
 }

@@ -73,7 +73,9 @@ pub async fn reconcile(pool: Arc<CachePool>, context: Arc<Context>) -> Result<Ac
     if pool.metadata.deletion_timestamp.is_some() {
         return Ok(Action::await_change());
     }
-    let (context, pool, namespace) = (&*context, &*pool, names::namespace(&*pool));
+    let context = &*context;
+    let namespace = names::namespace(&*pool);
+    let pool = &*pool;
     let name = &pool.spec.cluster_ref.name;
     let Some(cluster) = get_cluster(context, &namespace, name).await? else {
         let remedy = format!("create the CacheCluster {name}, or name another in a new pool");
@@ -110,7 +112,8 @@ pub async fn reconcile(pool: Arc<CachePool>, context: Arc<Context>) -> Result<Ac
     }
 
     let mirror_problem = mirror::find_problem(context, pool, &seen.pods, &seen.caller).await;
-    let (plan, steps) = (&decision.plan, NodeSteps { context, cluster, pool, seen: &seen });
+    let plan = &decision.plan;
+    let steps = NodeSteps { context, cluster, pool, seen: &seen };
     let trouble = tls_problem
         .or_else(|| starting::first_problem(seen.now_s, cluster, &seen.pods, &seen.volumes))
         .or(parts.refused)
@@ -150,8 +153,8 @@ async fn decide(
     let count = machines.as_ref().and_then(|it| it.count);
     let outdated = || facts.with_pods().filter(|node| node.running && !node.current);
     // A DaemonSet reports refused pods only in events.
-    let missing =
-        count.filter(|_| pool.spec.has_daemon_set()).unwrap_or(0).saturating_sub(seen.pods.len());
+    let expected = if pool.spec.has_daemon_set() { count } else { None };
+    let missing = expected.unwrap_or(0).saturating_sub(seen.pods.len());
     // Missing pods compete for the room that a rollout frees, so then the whole pool must fit.
     let old_count = if missing > 0 { outdated().count() } else { 1 };
     let replaced = outdated().next().map(|node| Replacement {
@@ -198,8 +201,11 @@ async fn ensure_objects(
     seen: &PoolSnapshot,
     decision: &PoolDecision,
 ) {
-    let (context, pool, name) = (parts.context, parts.object, parts.object.name_any());
-    let (size, ready) = (decision.desired.size, decision.facts.ready().count());
+    let context = parts.context;
+    let pool = parts.object;
+    let name = parts.object.name_any();
+    let size = decision.desired.size;
+    let ready = decision.facts.ready().count();
     let budget = (!pool.spec.per_machine).then(|| shared::pool_budget(pool, size, ready));
     let applied = context.ensure_or_delete(pool, &name, budget);
     parts.run("budget", async { applied.await.during("apply the pool's budget") }).await;
@@ -247,7 +253,8 @@ async fn observe_pool(
     pool: &CachePool,
     cluster: &CacheCluster,
 ) -> Result<PoolSnapshot> {
-    let (name, cluster_name) = (pool.name_any(), cluster.name_any());
+    let name = pool.name_any();
+    let cluster_name = cluster.name_any();
     let labels = [(names::CLUSTER, &*cluster_name), (names::POOL, &*name)];
     let nodes = context.pods.list(pool, &labels[..1]).await?.into_iter();
     let (pods, mut others): (Pods, Pods) =
@@ -271,7 +278,8 @@ async fn observe_pool(
     let leaving = leaving.filter_map(|(name, pod)| Some((name.clone(), pods::address(pod)?)));
     let drains = caller.get_all(leaving, "/v1/drain").await.into_iter();
     let drains = drains.filter_map(|(name, drain)| Some((name, drain.ok()?))).collect();
-    let (volumes, daemon_set) = (observe::by_name(volumes), None);
+    let volumes = observe::by_name(volumes);
+    let daemon_set = None;
     let zones = BTreeMap::new();
     Ok(PoolSnapshot { now_s: unix_s(), pods, volumes, daemon_set, others, drains, zones, caller })
 }
@@ -331,7 +339,11 @@ impl PoolSnapshot {
                 ended: facts.ended,
                 ready_since_s: facts.ready_since_s,
                 // A pod that has never started has no copies to wait for.
-                unready_since_s: pods::unready_since(pod).filter(|_| !pods::is_pending(pod)),
+                unready_since_s: if pods::is_pending(pod) {
+                    None
+                } else {
+                    pods::unready_since(pod)
+                },
                 current,
                 earlier,
                 volume: volume.is_some(),
@@ -391,8 +403,10 @@ fn pool_status(
     let number = |which: &dyn Fn(&PoolNodeFacts) -> bool| {
         count(facts.with_pods().filter(|node| which(node)).count())
     };
-    let (ready, desired) = (count(facts.ready().count()), count(desired_size.size));
-    let (updated, is_ready) = (number(&|node| node.current), decision.is_ready());
+    let ready = count(facts.ready().count());
+    let desired = count(desired_size.size);
+    let updated = number(&|node| node.current);
+    let is_ready = decision.is_ready();
     let stalled = plan.blocked().find(|blocked| blocked.by == Gate::Stalled);
     let stalled = stalled.map(|blocked| ("Stalled", blocked.detail.clone()));
     let summary =
@@ -414,7 +428,8 @@ fn pool_status(
         let class = storage.storage_class_name.as_deref();
         conditions.push(status::compare_volumes(seen.volumes.values(), &storage.size, class));
     }
-    let (cluster, name) = (&pool.spec.cluster_ref.name, pool.name_any());
+    let cluster = &pool.spec.cluster_ref.name;
+    let name = pool.name_any();
     PoolStatus {
         observed_generation: generation,
         replicas: number(&|_| true),

@@ -83,7 +83,8 @@ pub(super) async fn renew(
     cluster: &CacheCluster,
     all: &Pods,
 ) -> Result<bool> {
-    let (context, pool) = (parts.context, parts.object);
+    let context = parts.context;
+    let pool = parts.object;
     let since_s = authority::read(context, cluster).await?.map_or(0, |ca| ca.since_s);
     if pool.spec.has_daemon_set() || all.values().any(|pod| pods::is_from_daemon_set(pod)) {
         // The pool outlives its cluster, whose successor has another CA.
@@ -97,7 +98,8 @@ pub(super) async fn renew(
             && pod.metadata.deletion_timestamp.is_none()
             && !pods::is_from_earlier_cluster(cluster, pod)
     });
-    let (all, settings) = (all.collect(), (cluster.metadata.generation, since_s));
+    let all = all.collect();
+    let settings = (cluster.metadata.generation, since_s);
     let (selected, has_more) =
         context.with_pool_memory(pool, |memory| memory.renewals.select(unix_s(), settings, all));
     let mut work = Vec::new();
@@ -126,7 +128,8 @@ mod tests {
             pod.metadata.uid = Some(number.to_string());
             pod
         };
-        let (all, mut renewals): (Vec<_>, _) = ((0..100).map(pod).collect(), Renewals::default());
+        let all: Vec<_> = (0..100).map(pod).collect();
+        let mut renewals = Renewals::default();
         let mut read = |now_s, since_s| {
             let (selected, has_more) =
                 renewals.select(now_s, (None, since_s), all.iter().collect());

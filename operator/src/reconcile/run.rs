@@ -36,7 +36,9 @@ const FAILURES_MAX: usize = 10;
 /// # Errors
 /// When the reconciliation failed and must be retried.
 pub async fn purge(purge: Arc<CachePurge>, context: Arc<Context>) -> Result<Action> {
-    let (context, purge, spec) = (&*context, &*purge, &purge.spec);
+    let context = &*context;
+    let spec = &purge.spec;
+    let purge = &*purge;
     let mut status = purge.status.clone().unwrap_or_default();
     if let Some(at_s) = status.finished_at {
         return delete_later(context, purge, at_s, spec.ttl_seconds_after_finished).await;
@@ -127,7 +129,8 @@ fn failure_condition<K: Resource>(
 /// # Errors
 /// When the reconciliation failed and must be retried.
 pub async fn prefetch(object: Arc<CachePrefetch>, context: Arc<Context>) -> Result<Action> {
-    let (context, resource) = (&*context, &*object);
+    let context = &*context;
+    let resource = &*object;
     let mut status = resource.status.clone().unwrap_or_default();
     if let Some(at_s) = status.finished_at {
         return delete_later(context, resource, at_s, resource.spec.ttl_seconds_after_finished)
@@ -139,7 +142,7 @@ pub async fn prefetch(object: Arc<CachePrefetch>, context: Arc<Context>) -> Resu
         Ok(run) => {
             // An earlier CRD, which has no names, would refuse a status with these fields.
             let has_names = !resource.spec.names.is_empty();
-            let size = |bytes: u64| i64::try_from(bytes).ok().filter(|_| has_names);
+            let size = |bytes: u64| if has_names { i64::try_from(bytes).ok() } else { None };
             (status.total_bytes, status.ready_bytes) =
                 (size(run.total_bytes), size(run.ready_bytes));
             (record_prefetch_progress(&mut status, run, now_s), RUN_WAIT)

@@ -204,7 +204,8 @@ async fn read_counters(
         let read = text.map_err(|_| "does not answer at /metrics of its admin listener".to_owned());
         (name, read.and_then(|text| parse_counters(&text)))
     });
-    let (mut counters, mut scrape_error) = (HashMap::new(), None);
+    let mut counters = HashMap::new();
+    let mut scrape_error = None;
     for (name, read) in join_all(requests).await {
         match read {
             Ok(own) => {

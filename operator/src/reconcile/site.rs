@@ -38,7 +38,8 @@ pub async fn reconcile(site: Arc<CacheSite>, context: Arc<Context>) -> Result<Ac
     if site.metadata.deletion_timestamp.is_some() {
         return Ok(Action::await_change());
     }
-    let (context, site) = (&*context, &*site);
+    let context = &*context;
+    let site = &*site;
     let outcome = match apply_site(context, site).await {
         Ok(None) => return Ok(Action::await_change()),
         Ok(Some(answer)) => Ok(answer),

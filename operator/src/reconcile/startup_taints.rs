@@ -25,7 +25,8 @@ pub async fn remove_startup_taints(context: Arc<Context>, namespaces: Vec<String
     let mut tainted = HashMap::new();
     loop {
         tokio::time::sleep(CHECK_EVERY).await;
-        let (machines, now_s) = (context.machines.list().unwrap_or_default(), unix_s());
+        let machines = context.machines.list().unwrap_or_default();
+        let now_s = unix_s();
         let found =
             machines.values().filter(|it| it.taints.iter().any(|it| it.key == STARTUP_TAINT));
         tainted =

@@ -24,7 +24,8 @@ pub(super) async fn execute(
     seen: &ClusterSnapshot,
     step: &Step,
 ) -> Result<bool> {
-    let (name, target) = (cluster.name_any(), step.op.target());
+    let name = cluster.name_any();
+    let target = step.op.target();
     tracing::info!(cluster = name, step = step.op.name(), target, why = step.why, "step");
     let member = seen.members.iter().find(|member| member.name_any() == target);
     let done = match (&step.op, member) {

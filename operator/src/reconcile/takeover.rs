@@ -46,7 +46,8 @@ pub(super) fn wanted_hosts(site: &CacheSite) -> Vec<String> {
 pub(super) async fn check_hosts(sites: &SiteList<'_>, site: &CacheSite) -> Result {
     let called = call_nodes(sites.context, sites.cluster, Method::GET, "/v1/sites", Value::Null);
     let (_, StoredSites { sites: stored }) = called.await?;
-    let (name, own) = (listed::name_in_cluster(site), ListedSite::new(site, wanted_hosts(site)));
+    let name = listed::name_in_cluster(site);
+    let own = ListedSite::new(site, wanted_hosts(site));
     let waiting = find_older_waiting(sites, &name, &own, &stored).await?;
     let namespace = names::namespace(site);
     for Overlap { host, owner, pattern } in
@@ -56,7 +57,9 @@ pub(super) async fn check_hosts(sites: &SiteList<'_>, site: &CacheSite) -> Resul
             "the host {host} would take clients from the site {owner} of another namespace, which \
              has {pattern}: remove the host from one of them"
         );
-        if let Some(entry) = sites.list.get(owner).filter(|_| !pattern.eq_ignore_ascii_case(host)) {
+        if let Some(entry) = sites.list.get(owner)
+            && !pattern.eq_ignore_ascii_case(host)
+        {
             if sites.object(owner, entry).await?.is_some_and(|it| shares_hosts(&it, &namespace)) {
                 continue;
             }

@@ -43,7 +43,8 @@ pub fn render(
     members: &[String],
     token: &[u8],
 ) -> Result<String, toml::ser::Error> {
-    let (name, namespace) = (cluster.name_any(), names::namespace(cluster));
+    let name = cluster.name_any();
+    let namespace = names::namespace(cluster);
     let mut seeds = vec![format!("{}.{namespace}.svc:7400", names::tier_service(&name))];
     let known = members.iter().map(|member| names::address(&name, &namespace, member));
     seeds.extend(known.take(SEEDS_MAX - 1));

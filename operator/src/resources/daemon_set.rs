@@ -22,7 +22,8 @@ const WRITTEN_GENERATION: &str = "shoal.dev/template-generation";
 
 /// The DaemonSet that creates copies of `pod`. It keeps the selector and the restarts of `existing`.
 pub fn build(pool: &CachePool, mut pod: Pod, existing: Option<&DaemonSet>) -> DaemonSet {
-    let (name, options) = (pool.name_any(), &pool.spec.pod);
+    let name = pool.name_any();
+    let options = &pool.spec.pod;
     let selector =
         names::map([(names::PLACEMENT, existing.and_then(read_selector).unwrap_or(&name))]);
     pod.labels_mut().extend(selector.clone());

@@ -30,7 +30,8 @@ pub fn image_pin(
 ) -> CachePin {
     let last = image.rsplit('/').next().unwrap_or_default().chars().take(LABEL_CHARS_MAX);
     let plain = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '-' };
-    let (own, label) = (cluster.name_any(), last.map(plain).collect::<String>());
+    let own = cluster.name_any();
+    let label = last.map(plain).collect::<String>();
     let name = format!("{own}-{label}-{}", names::hash(format!("{own} {image}")));
     let mut metadata = names::meta(cluster, &own, None, name);
     metadata.annotations =

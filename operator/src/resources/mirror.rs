@@ -44,9 +44,11 @@ pub(super) fn add(
     if mirror.runtime() == MirrorRuntime::Manual {
         return;
     }
-    let (folder, is_cri_o) = (mirror.folder(), mirror.runtime() == MirrorRuntime::CriO);
+    let folder = mirror.folder();
+    let is_cri_o = mirror.runtime() == MirrorRuntime::CriO;
     let pool = format!("{}/{}", names::namespace(pool), pool.name_any());
-    let (port, report) = (mirror.port.to_string(), format!("{REPORT_DIR}/report"));
+    let port = mirror.port.to_string();
+    let report = format!("{REPORT_DIR}/report");
     let mut command = vec!["shoal", "registry-mirror", "--pool", &pool, "--port", &port];
     command.extend(["--address", LOOPBACK, "--hosts-dir", folder, "--report", &report]);
     command.extend(is_cri_o.then_some("--cri-o"));
@@ -119,7 +121,8 @@ pub fn report<'a>(pods: impl IntoIterator<Item = &'a Pod>) -> Option<String> {
         let mut all = pod.status.as_ref()?.container_statuses.as_ref()?.iter();
         let mirror = all.find(|status| status.name == MIRROR)?;
         let ended = mirror.last_state.as_ref()?.terminated.as_ref()?;
-        let error = ended.message.as_deref().filter(|_| ended.exit_code != 0)?.trim();
+        let error = if ended.exit_code != 0 { ended.message.as_deref() } else { None };
+        let error = error?.trim();
         let machine = pod.spec.as_ref()?.node_name.as_deref().unwrap_or("a Kubernetes node");
         (!error.is_empty()).then(|| format!("registryMirror on {machine}: {error}"))
     })

@@ -30,18 +30,22 @@ impl Platform {
             mirror::use_host_address(pod);
         }
         let Some(spec) = &mut pod.spec else { return };
-        if let Some(security) = spec.security_context.as_mut().filter(|_| self.assigns_users) {
+        if let Some(security) = spec.security_context.as_mut()
+            && self.assigns_users
+        {
             (security.run_as_user, security.run_as_group, security.fs_group) = (None, None, None);
         }
-        for container in spec.containers.iter_mut().filter(|_| self.ipv6 || self.dual_stack) {
-            let env = container.env.get_or_insert_default();
-            let tls = env.iter().any(|variable| variable.name == TLS_CERT);
-            let all = LISTENERS.into_iter().chain(tls.then_some(TLS_LISTENER));
-            env.extend(all.map(|(name, port)| EnvVar {
-                name: name.to_owned(),
-                value: Some(format!("[::]:{port}")),
-                value_from: None,
-            }));
+        if self.ipv6 || self.dual_stack {
+            for container in spec.containers.iter_mut() {
+                let env = container.env.get_or_insert_default();
+                let tls = env.iter().any(|variable| variable.name == TLS_CERT);
+                let all = LISTENERS.into_iter().chain(tls.then_some(TLS_LISTENER));
+                env.extend(all.map(|(name, port)| EnvVar {
+                    name: name.to_owned(),
+                    value: Some(format!("[::]:{port}")),
+                    value_from: None,
+                }));
+            }
         }
     }
 }

@@ -59,8 +59,10 @@ const PROBE_HTTPS: &str = "HTTPS";
 
 /// A super-node's pod. `founds` is true only before the tier was founded.
 pub fn super_node(cluster: &CacheCluster, member: &CacheMember, founds: bool) -> Pod {
-    let (spec, super_spec) = (&cluster.spec, &cluster.spec.super_nodes);
-    let (name, cluster_name) = (member.name_any(), cluster.name_any());
+    let spec = &cluster.spec;
+    let super_spec = &cluster.spec.super_nodes;
+    let name = member.name_any();
+    let cluster_name = cluster.name_any();
     let mut parts = PodParts::new(cluster, &name, volume_claim(&name));
     // Only shown in status.
     parts.env.push(from_field(ZONE, ZONE_LABEL));
@@ -96,7 +98,8 @@ pub fn super_node(cluster: &CacheCluster, member: &CacheMember, founds: bool) ->
 
 /// The pod of the node `name`, or the template of the DaemonSet `name`.
 pub fn node(cluster: &CacheCluster, pool: &CachePool, name: &str) -> Pod {
-    let (spec, pool_name) = (&pool.spec, pool.name_any());
+    let spec = &pool.spec;
+    let pool_name = pool.name_any();
     let data = match spec.storage.r#type {
         StorageType::Ephemeral => json!({ "emptyDir": { "sizeLimit": spec.storage.size } }),
         StorageType::Volume => volume_claim(name),

@@ -77,7 +77,8 @@ pub fn sites(cluster: &CacheCluster) -> ConfigMap {
 /// The list of the zones of a pool's nodes, still empty. It belongs to the pool, because nodes that
 /// start need it even without their cluster.
 pub fn zones(pool: &CachePool) -> ConfigMap {
-    let (cluster, name) = (&pool.spec.cluster_ref.name, names::zones(&pool.name_any()));
+    let cluster = &pool.spec.cluster_ref.name;
+    let name = names::zones(&pool.name_any());
     let metadata = names::meta(pool, cluster, Some(names::NODE), name);
     ConfigMap { metadata, ..ConfigMap::default() }
 }

@@ -158,7 +158,8 @@ pub fn parse_bytes(quantity: &str) -> u64 {
 /// form would always differ from the stored object.
 pub(super) fn canonical(size: &Quantity) -> Quantity {
     let (base, units) = UNITS[usize::from(size.0.ends_with('i'))];
-    let (mut number, mut power) = (parse_bytes(&size.0), 0);
+    let mut number = parse_bytes(&size.0);
+    let mut power = 0;
     while number > 0 && number % base == 0 && power + 1 < units.len() {
         (number, power) = (number / base, power + 1);
     }

@@ -19,7 +19,8 @@ const SPACE: &str = "admission";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_keep_running_if_their_next_pods_would_be_refused() {
-    let (plane, tasks) = (ControlPlane::shared(), Tasks::new());
+    let plane = ControlPlane::shared();
+    let tasks = Tasks::new();
     let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, SPACE, SPACE).await;
 
     let operator = Operator::start(&plane, SPACE, &operator_env);
@@ -84,7 +85,8 @@ async fn members_keep_running_if_their_next_pods_would_be_refused() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn default_limits_count_against_the_quota() {
     const SPACE: &str = "limit-ranges";
-    let (plane, tasks) = (ControlPlane::shared(), Tasks::new());
+    let plane = ControlPlane::shared();
+    let tasks = Tasks::new();
     let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, SPACE, SPACE).await;
     let operator = Operator::start(&plane, SPACE, &operator_env);
     let set_default = |cpu| {
@@ -135,7 +137,8 @@ async fn default_limits_count_against_the_quota() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_daemon_set_rolls_exactly_when_its_next_pods_can_run() {
     const SPACE: &str = "successors";
-    let (plane, tasks) = (ControlPlane::shared(), Tasks::new());
+    let plane = ControlPlane::shared();
+    let tasks = Tasks::new();
     let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, SPACE, SPACE).await;
     let verbs = ["get", "list", "watch"];
     let read_nodes = json!({ "apiGroups": [""], "resources": ["nodes"], "verbs": verbs });

@@ -49,7 +49,8 @@ impl<'a> HelmRunner<'a> {
 
     /// Runs `helm` with these values until it exits. Returns its output, as an error if it failed.
     async fn helm(&mut self, args: &[&str], values: &Value) -> Result<String, String> {
-        let (log_path, file) = (self.plane.file("helm.log"), self.plane.file("values.json"));
+        let log_path = self.plane.file("helm.log");
+        let file = self.plane.file("values.json");
         std::fs::write(&file, values.to_string()).unwrap();
         let log = std::fs::File::create(&log_path).unwrap();
         let mut command = Command::new(&self.helm);
@@ -97,7 +98,8 @@ impl<'a> HelmRunner<'a> {
         let spec = pod.spec.as_ref().unwrap();
         let account = spec.service_account_name.as_deref().unwrap();
         let accounts: Api<ServiceAccount> = Api::namespaced(self.client.clone(), SPACE);
-        let (by, request) = (PostParams::default(), TokenRequest::default());
+        let by = PostParams::default();
+        let request = TokenRequest::default();
         let answer = accounts.create_token_request(account, &by, &request).await.unwrap();
         let token = answer.status.unwrap().token;
         self.assert_minimal_permissions(&token).await;
@@ -184,7 +186,8 @@ where
 /// Upgrades keep a manually scaled pool and a manually patched image until the values change, even
 /// for objects that the chart of version 0.1.0 created.
 async fn keeps_what_changed_at_run_time(runner: &mut HelmRunner<'_>) {
-    let (chart, plane) = (chart(), runner.plane);
+    let chart = chart();
+    let plane = runner.plane;
     let upgrade = ["upgrade", "cdn", chart.as_str()];
     let patch = |object: &str, patch: &str| {
         let what = ["patch", object, "--type=merge", "--namespace", SPACE, "--patch", patch];
@@ -216,7 +219,8 @@ async fn keeps_what_changed_at_run_time(runner: &mut HelmRunner<'_>) {
 
 /// Upgrades also keep manual changes with Helm 3, which writes objects differently.
 async fn upgrades_with_helm_3(runner: &mut HelmRunner<'_>) {
-    let (chart, newer) = (chart(), runner.helm.clone());
+    let chart = chart();
+    let newer = runner.helm.clone();
     runner.helm = tools().join("helm3");
     let mut values = values("third.example.com");
     values["operator"] = json!({ "enabled": false });
@@ -290,7 +294,8 @@ fn remaining_objects(plane: &ControlPlane) -> Vec<String> {
         let all: Vec<&str> = all.lines().filter(|kind| !kind.starts_with("events")).collect();
         all.join(",")
     };
-    let (inside, beside) = (kinds("--namespaced=true"), kinds("--namespaced=false"));
+    let inside = kinds("--namespaced=true");
+    let beside = kinds("--namespaced=false");
     let get = |more: &[&str]| {
         let get = ["get", "--ignore-not-found", "--output=name"];
         kubectl(plane, &[&get[..], more].concat()).unwrap()

@@ -21,7 +21,8 @@ const EXCLUDE_ALL: &str = r#"patch daemonset/edge-machines -p {"spec":{"template
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_daemon_set_behaves_like_any_other() {
-    let (plane, tasks) = (ControlPlane::shared(), Tasks::new());
+    let plane = ControlPlane::shared();
+    let tasks = Tasks::new();
     let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, SPACE, SPACE).await;
 
     let verbs = ["get", "list", "watch", "patch"];
@@ -34,7 +35,8 @@ async fn the_daemon_set_behaves_like_any_other() {
     let start = |timeout_s| {
         Operator::start_with(&plane, SPACE, &operator_env, &["--startup-taint-timeout", timeout_s])
     };
-    let (operator, kubectl) = (start("3600"), |line: &str| fixture.kubectl(&plane, line).unwrap());
+    let operator = start("3600");
+    let kubectl = |line: &str| fixture.kubectl(&plane, line).unwrap();
     for name in ["a", "b"] {
         fixture.add_machine(name, 9).await;
     }
@@ -195,7 +197,8 @@ async fn the_policy_refuses_an_edited_selector(plane: &ControlPlane, fixture: &O
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pool_becomes_ready_when_it_excludes_a_dead_machine() {
     const SPACE: &str = "dead-machine";
-    let (plane, tasks) = (ControlPlane::shared(), Tasks::new());
+    let plane = ControlPlane::shared();
+    let tasks = Tasks::new();
     let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, SPACE, SPACE).await;
     let verbs = ["get", "list", "watch"];
     let read_nodes = json!({ "apiGroups": [""], "resources": ["nodes"], "verbs": verbs });

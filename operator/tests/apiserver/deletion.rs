@@ -70,7 +70,8 @@ async fn objects_can_be_deleted_and_recreated() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn recreated_cluster_does_not_inherit_a_status() {
     let plane = ControlPlane::shared();
-    let (client, space) = (plane.client().await, "successor");
+    let client = plane.client().await;
+    let space = "successor";
     plane.install_crds().await;
     namespace(&client, space).await;
     let api: Api<CacheCluster> = Api::namespaced(client.clone(), space);

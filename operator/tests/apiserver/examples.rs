@@ -126,7 +126,8 @@ async fn all_manifests_and_examples_are_accepted() {
         let file = deploy.join(format!("manifests/{owner}/namespace.yaml")).display().to_string();
         kubectl(&plane, &["apply", "--server-side", "--filename", &file]).unwrap();
     }
-    let (mut taken, mut refused) = (0, Vec::new());
+    let mut taken = 0;
+    let mut refused = Vec::new();
     for group in ["manifests", "examples"] {
         for entry in std::fs::read_dir(deploy.join(group)).unwrap() {
             let folder = entry.unwrap().path();

@@ -18,7 +18,8 @@ const SPACE: &str = "fronts";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn routes_and_certificates_follow_the_sites() {
-    let (plane, tasks) = (ControlPlane::shared(), Tasks::new());
+    let plane = ControlPlane::shared();
+    let tasks = Tasks::new();
     let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, SPACE, SPACE).await;
 
     let operator = Operator::start(&plane, SPACE, &operator_env);
@@ -60,7 +61,8 @@ async fn routes_and_certificates_follow_the_sites() {
     fixture
         .wait_for_status("a new node", |it| is_ready(it) && !kubectl("get pods").contains(&plain))
         .await;
-    let (nodes, read_copies) = (fixture.pods("node").await, || kubectl("get secrets -o yaml"));
+    let nodes = fixture.pods("node").await;
+    let read_copies = || kubectl("get secrets -o yaml");
     fixture
         .patch_cluster(json!({ "clientTls": { "moreSecretNames": ["blog", "shop", "wiki"] } }))
         .await;

@@ -18,7 +18,8 @@ const MACHINES: [&str; 3] = ["a", "b", "c"];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn manual_changes_are_undone_or_reported() {
-    let (plane, tasks) = (ControlPlane::shared(), Tasks::new());
+    let plane = ControlPlane::shared();
+    let tasks = Tasks::new();
     let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, SPACE, SPACE).await;
     let verbs = ["get", "list", "watch"];
     let read_nodes = json!({ "apiGroups": [""], "resources": ["nodes"], "verbs": verbs });

@@ -116,7 +116,8 @@ impl FakeKubelet {
         tasks.stop();
         let mut tier = locked(&self.tier);
         let had = tier.has_quorum();
-        let (drained, serving) = (tier.draining.remove(name) == Some(0), tier.nodes.remove(name));
+        let drained = tier.draining.remove(name) == Some(0);
+        let serving = tier.nodes.remove(name);
         tier.up.remove(name);
         tier.history.push(format!("end {name}"));
         if had && tier.voters.len() > 1 && !tier.has_quorum() {
@@ -138,10 +139,14 @@ impl FakeKubelet {
             return;
         };
         let tasks = Tasks::new();
-        let (own, tier, answers) = (tasks.clone(), self.tier.clone(), name.clone());
+        let own = tasks.clone();
+        let tier = self.tier.clone();
+        let answers = name.clone();
         tasks.spawn_until_stopped("member", async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let (tier, name, tls) = (tier.clone(), answers.clone(), tls.clone());
+                let tier = tier.clone();
+                let name = answers.clone();
+                let tls = tls.clone();
                 own.spawn("connection", async move {
                     let service =
                         service_fn(move |request| serve(tier.clone(), name.clone(), request));

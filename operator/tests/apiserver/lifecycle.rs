@@ -101,8 +101,8 @@ async fn steady_state_causes_no_writes(fixture: &OperatorFixture, operator: &Ope
         (operator.metric(writes) <= before).then_some(())
     })
     .await;
-    let (before, reconciliations) =
-        (operator.metric(writes), operator.metric("shoal_operator_reconciles"));
+    let before = operator.metric(writes);
+    let reconciliations = operator.metric("shoal_operator_reconciles");
     for _ in 0..3 {
         fixture.touch().await;
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -206,7 +206,8 @@ async fn budget_of_a_pool(fixture: &OperatorFixture) {
     let spec = budgets.get("edge").await.unwrap().spec.unwrap();
     assert_eq!(spec.max_unavailable, None);
 
-    let (pods, how) = (fixture.api::<Pod>(), EvictParams::default());
+    let pods = fixture.api::<Pod>();
+    let how = EvictParams::default();
     let nodes = fixture.pods("node").await;
     {
         let mut tier = locked(&fixture.tier);
@@ -244,7 +245,8 @@ async fn budget_of_a_pool(fixture: &OperatorFixture) {
 async fn pool_allows_one(budgets: &Api<PodDisruptionBudget>, size: i32) {
     eventually(&format!("the budget of {size} nodes"), || async {
         let budget = budgets.get("edge").await.unwrap();
-        let (spec, status) = (budget.spec?, budget.status?);
+        let spec = budget.spec?;
+        let status = budget.status?;
         let least = Some(IntOrString::Int(size - 1));
         let seen = status.observed_generation == budget.metadata.generation;
         let healthy = (status.current_healthy, status.disruptions_allowed) == (size, 1);
@@ -264,7 +266,8 @@ async fn asks_before_a_stop(fixture: &OperatorFixture) {
             fixture.wait_for_condition::<CacheCluster>("demo", "Progressing", "True").await;
         assert_eq!(reported["reason"], "Waiting", "{reported}");
         let plan = fixture.api::<CacheCluster>().get("demo").await.unwrap().status.unwrap().plan;
-        let (op, gate) = (plan[0].op.as_str(), plan[0].blocked_by.as_str());
+        let op = plan[0].op.as_str();
+        let gate = plan[0].blocked_by.as_str();
         assert_eq!((op, gate), ("DeletePod", "MemberAgrees"), "{mode}: {plan:?}");
         assert!(plan[0].detail.ends_with("last-copies: some objects are here alone"), "{plan:?}");
     }

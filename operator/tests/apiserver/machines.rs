@@ -69,8 +69,8 @@ impl OperatorFixture {
         eventually(&format!("{what} (log: {})", self.log.display()), || async {
             tokio::time::sleep(Duration::from_millis(400)).await;
             let round = json!({ "annotations": { "round": format!("{:?}", now()) } });
-            let (pools, touch) =
-                (self.api::<CachePool>(), Patch::Merge(json!({ "metadata": round })));
+            let pools = self.api::<CachePool>();
+            let touch = Patch::Merge(json!({ "metadata": round }));
             let pool = pools.patch("edge", &PatchParams::default(), &touch).await.unwrap();
             pool.status.filter(|it| it.observed_generation == pool.metadata.generation && holds(it))
         })
@@ -268,7 +268,8 @@ async fn volumes_stay_on_their_machines(fixture: &OperatorFixture) {
     let (claims, old) = wait_for_node().await;
     // The claims of earlier operators do not name their Kubernetes nodes.
     let earlier = Patch::Merge(json!({ "metadata": { "annotations": { names::MACHINE: null } } }));
-    let (claim, by) = (names::volume(&old.name_any()), PatchParams::default());
+    let claim = names::volume(&old.name_any());
+    let by = PatchParams::default();
     fixture.api::<PersistentVolumeClaim>().patch(&claim, &by, &earlier).await.unwrap();
     fixture.patch_pool("disks", json!({ "memory": "128Mi" })).await;
     let (claims_now, new) = wait_for_node().await;
@@ -332,8 +333,8 @@ async fn an_idle_pass_reads_no_object_per_node(fixture: &OperatorFixture) {
         Some(read_log()).filter(|log| count(log, "/daemonsets/edge-machines") >= 5)
     })
     .await;
-    let (passes, secrets) =
-        (count(&log, "/daemonsets/edge-machines"), count(&log, "/secrets/edge-"));
+    let passes = count(&log, "/daemonsets/edge-machines");
+    let secrets = count(&log, "/secrets/edge-");
     assert!(secrets > 0 && secrets <= passes + 1, "{secrets} reads in {passes} passes");
     assert_eq!(count(&log, "/nodes/"), 0);
     assert_eq!(count(&log, "shoal.dev%2Fpool%3D"), 0, "the pool's pods are not listed");

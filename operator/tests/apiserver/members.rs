@@ -162,7 +162,8 @@ impl FakeTier {
             self.leader = Some(name);
             return (200, json!({ "position": self.position }));
         } else if let Some(pair) = change["replace"].as_object() {
-            let (old, new) = (pair["old"].clone(), pair["new"].clone());
+            let old = pair["old"].clone();
+            let new = pair["new"].clone();
             self.voters.retain(|name| id(name) != old);
             self.removed.insert(0, old.as_str().unwrap_or_default().to_owned());
             let found = self.learners.iter().find(|name| id(name) == new).cloned();
@@ -342,7 +343,8 @@ pub(crate) async fn serve(
     name: String,
     request: Request<Incoming>,
 ) -> Result<Response<Full<Bytes>>, Infallible> {
-    let (method, path) = (request.method().clone(), request.uri().path().to_owned());
+    let method = request.method().clone();
+    let path = request.uri().path().to_owned();
     let known = request.headers().contains_key(http::header::AUTHORIZATION);
     let body = request.into_body().collect().await.map(http_body_util::Collected::to_bytes);
     let body = serde_json::from_slice(&body.unwrap_or_default()).unwrap_or_default();

@@ -169,8 +169,8 @@ async fn errors_of_the_sidecar_are_reported(fixture: &OperatorFixture) {
 }
 
 async fn the_runtime_selects_the_sidecar(fixture: &OperatorFixture) {
-    let (cri_o, drop_ins) =
-        (json!({ "runtime": "CRI-O", "hostsDir": null }), "/etc/containers/registries.conf.d");
+    let cri_o = json!({ "runtime": "CRI-O", "hostsDir": null });
+    let drop_ins = "/etc/containers/registries.conf.d";
     let smaller = json!({ "size": "1Gi", "request": true });
     for (change, folder, port) in [
         (json!({}), Some(HOSTS_DIR), json!(7_480)),

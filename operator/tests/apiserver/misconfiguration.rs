@@ -85,7 +85,8 @@ async fn another_clusters_tier(fixture: &OperatorFixture) {
 }
 
 async fn an_image_that_never_starts(fixture: &OperatorFixture) {
-    let (supers, nodes) = (fixture.pods("super").await, fixture.pods("node").await);
+    let supers = fixture.pods("super").await;
+    let nodes = fixture.pods("node").await;
     fixture.patch_cluster(json!({ "image": { "tag": "never" } })).await;
     let reported = fixture.wait_for_condition::<CacheCluster>("demo", "Degraded", "True").await;
     assert_eq!(reported["reason"], "Image", "{reported}");
@@ -170,7 +171,8 @@ async fn a_missing_client_certificate(fixture: &OperatorFixture) {
 /// A `perMachine` pool, first without and then with the operator's permissions for DaemonSets, as
 /// when only the operator's image was upgraded.
 async fn a_missing_permission_for_daemon_sets(fixture: &OperatorFixture) {
-    let (roles, by) = (fixture.api::<Role>(), PostParams::default());
+    let roles = fixture.api::<Role>();
+    let by = PostParams::default();
     let mut role = roles.get("shoal-operator").await.unwrap();
     let rules = role.rules.clone();
     role.rules.as_mut().unwrap().retain(|rule| !json!(rule).to_string().contains("daemonsets"));
@@ -190,7 +192,8 @@ async fn a_missing_permission_for_daemon_sets(fixture: &OperatorFixture) {
 /// A mirror's pods need the Pod Security level `privileged`. Only the DaemonSet controller sees the
 /// refusal.
 async fn a_namespace_that_refuses_its_pods(fixture: &OperatorFixture) {
-    let (spaces, by) = (Api::<Namespace>::all(fixture.client.clone()), PatchParams::default());
+    let spaces = Api::<Namespace>::all(fixture.client.clone());
+    let by = PatchParams::default();
     let labels = json!({ "pod-security.kubernetes.io/enforce": "restricted" });
     let restrict = Patch::Merge(json!({ "metadata": { "labels": labels } }));
     spaces.patch(SPACE, &by, &restrict).await.unwrap();

@@ -109,13 +109,15 @@ async fn create_cluster(fixture: &OperatorFixture) {
 }
 
 async fn patch_pin(fixture: &OperatorFixture, patch: Value) {
-    let (by, patch) = (PatchParams::default(), Patch::Merge(patch));
+    let by = PatchParams::default();
+    let patch = Patch::Merge(patch);
     fixture.api::<CachePin>().patch("app", &by, &patch).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn content_is_pinned_by_name_and_by_use() {
-    let (plane, tasks) = (ControlPlane::shared(), Tasks::new());
+    let plane = ControlPlane::shared();
+    let tasks = Tasks::new();
     let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, SPACE, SPACE).await;
     let flag = format!("--pin-namespaces={APPS},{OTHERS}");
     let operator = Operator::start_with(&plane, SPACE, &operator_env, &[&flag]);
@@ -213,7 +215,8 @@ async fn unchanged_pin_costs_no_request(fixture: &OperatorFixture, operator: &Op
     let reconciled = || operator.metric("shoal_operator_reconciles_total{kind=\"CachePin\"");
     let reads = || locked(&fixture.tier).content.reads;
     eventually("two reconciliations without a request", || async {
-        let (reads_before, wanted) = (reads(), reconciled() + 2.0);
+        let reads_before = reads();
+        let wanted = reconciled() + 2.0;
         eventually("two reconciliations", || async { (reconciled() >= wanted).then_some(()) })
             .await;
         (reads() == reads_before).then_some(())
@@ -224,13 +227,15 @@ async fn unchanged_pin_costs_no_request(fixture: &OperatorFixture, operator: &Op
 /// Only the image is new: the roles and CRDs are those of an earlier chart, and are then upgraded.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn operator_works_without_cache_pins() {
-    let (plane, tasks) = (ControlPlane::start(), Tasks::new());
+    let plane = ControlPlane::start();
+    let tasks = Tasks::new();
     let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, SPACE, SPACE).await;
     let released = concat!(env!("CARGO_MANIFEST_DIR"), "/../ci/compat/0.1-53f7af4/surface/crds");
     let prefetches = format!("{released}/cacheprefetches.yaml");
     kubectl(&plane, &["apply", "--server-side", "--force-conflicts", "-f", &prefetches]).unwrap();
     kubectl(&plane, &["delete", "crd", "cachepins.shoal.dev"]).unwrap();
-    let (roles, by) = (fixture.api::<Role>(), PatchParams::default());
+    let roles = fixture.api::<Role>();
+    let by = PatchParams::default();
     let rules = json!({ "rules": roles.get("shoal-operator").await.unwrap().rules });
     let earlier: Value = rules.to_string().replace("cachepins", "absent").parse().unwrap();
     roles.patch("shoal-operator", &by, &Patch::Merge(earlier)).await.unwrap();
@@ -270,7 +275,8 @@ async fn wait_for_log(fixture: &OperatorFixture, text: &str) {
 
 /// Creates a Deployment that is scaled to zero in each namespace, and a pod in [`APPS`].
 async fn create_workloads(fixture: &OperatorFixture) {
-    let (client, by) = (&fixture.client, PostParams::default());
+    let client = &fixture.client;
+    let by = PostParams::default();
     let containers = |image: &str| json!({ "containers": [{ "name": "a", "image": image }] });
     for (space, image) in [(APPS, "nginx:1"), (OTHERS, "other:1")] {
         namespace(client, space).await;

@@ -80,7 +80,8 @@ impl ControlPlane {
             Self { children: Vec::new(), folder, port: free_port(), has_crds: OnceCell::new() };
         let programs = programs();
         plane.create_accounts();
-        let (client, peer) = (free_port(), free_port());
+        let client = free_port();
+        let peer = free_port();
         let url = |port: u16| format!("http://127.0.0.1:{port}");
         plane.run(
             &programs,
@@ -312,7 +313,9 @@ pub(crate) async fn operators_token(client: &Client, namespace: &str, without: &
             _ => continue,
         };
         let mut object: DynamicObject = serde_json::from_value(object).unwrap();
-        if let Some(rules) = object.data["rules"].as_array_mut().filter(|_| !without.is_empty()) {
+        if let Some(rules) = object.data["rules"].as_array_mut()
+            && !without.is_empty()
+        {
             let names = |rule: &serde_json::Value| rule["resources"].to_string().contains(without);
             rules.retain(|rule| !names(rule));
         }

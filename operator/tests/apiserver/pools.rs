@@ -64,7 +64,8 @@ pub(crate) async fn scale_by_load(fixture: &OperatorFixture) {
     let target = json!({ "autoscaling": {
         "minReplicas": 2, "maxReplicas": 4, "requestsPerSecond": 20, "scaleUpAfterSeconds": 0,
     }});
-    let (pools, by) = (fixture.api::<CachePool>(), PatchParams::default());
+    let pools = fixture.api::<CachePool>();
+    let by = PatchParams::default();
     let on = Patch::Merge(json!({ "spec": target }));
     pools.patch("edge", &by, &on).await.unwrap();
     eventually("more nodes", || async {
@@ -224,12 +225,14 @@ pub(crate) async fn learns_its_zone(fixture: &OperatorFixture) {
 pub(crate) async fn service_and_ingress_follow_the_spec(fixture: &OperatorFixture) {
     let pools = fixture.api::<CachePool>();
     let change = |spec: Value| {
-        let (pools, patch) = (pools.clone(), Patch::Merge(json!({ "spec": spec })));
+        let pools = pools.clone();
+        let patch = Patch::Merge(json!({ "spec": spec }));
         async move { pools.patch("edge", &PatchParams::default(), &patch).await.unwrap() }
     };
     let service = json!({ "type": "NodePort", "externalTrafficPolicy": "Local" });
     change(json!({ "service": service, "ingress": { "className": "nginx" } })).await;
-    let (services, ingresses) = (fixture.api::<Service>(), fixture.api::<Ingress>());
+    let services = fixture.api::<Service>();
+    let ingresses = fixture.api::<Ingress>();
     let read_both = || async {
         let service = services.get_opt("edge-edge").await.unwrap();
         (service, ingresses.get_opt("edge-edge").await.unwrap())

@@ -95,7 +95,8 @@ async fn a_quota(fixture: &OperatorFixture, operator: &Operator) {
     // dozens.
     assert!(more <= 5.0, "{more} failures in five seconds");
     fixture.wait_for_condition::<CachePool>("edge", "Degraded", "True").await;
-    let (api, by) = (fixture.api::<ResourceQuota>(), PatchParams::default());
+    let api = fixture.api::<ResourceQuota>();
+    let by = PatchParams::default();
     api.patch("all", &by, &Patch::Merge(quota("50"))).await.unwrap();
     fixture.wait_for_condition::<CachePool>("edge", "Degraded", "False").await;
     fixture.wait_for_condition::<CachePool>("edge", "Ready", "True").await;
@@ -108,7 +109,8 @@ async fn a_port_that_somebody_changed(fixture: &OperatorFixture) {
     let wanted = fixture.api::<Service>().get("demo").await.unwrap().spec.unwrap().ports;
     for name in ["http", "other"] {
         let ports = json!([{ "name": name, "port": 81, "targetPort": "http" }]);
-        let (patch, by) = (json!({ "spec": { "ports": ports } }), PatchParams::default());
+        let patch = json!({ "spec": { "ports": ports } });
+        let by = PatchParams::default();
         fixture.api::<Service>().patch("demo", &by, &Patch::Merge(patch)).await.unwrap();
         eventually("the port as it was", || async {
             let ports = fixture.api::<Service>().get("demo").await.unwrap().spec.unwrap().ports;
@@ -172,7 +174,8 @@ async fn with_port(
 }
 
 async fn other_parts_still_reconcile(fixture: &OperatorFixture) {
-    let (pods, secrets) = (fixture.api::<Pod>(), fixture.api::<Secret>());
+    let pods = fixture.api::<Pod>();
+    let secrets = fixture.api::<Secret>();
     let name = fixture.pods("super").await.remove(0);
     let certificate = format!("{name}-tls");
     let certificate_data = |secret: &Secret| secret.data.clone().unwrap()["tls.crt"].clone();
@@ -198,9 +201,11 @@ async fn other_parts_still_reconcile(fixture: &OperatorFixture) {
 
 /// One super-node's certificate has a foreign owner. Another super-node's pod is still re-created.
 async fn a_certificate_with_a_foreign_owner(fixture: &OperatorFixture) {
-    let (pods, secrets) = (fixture.api::<Pod>(), fixture.api::<Secret>());
+    let pods = fixture.api::<Pod>();
+    let secrets = fixture.api::<Secret>();
     let mut supers = fixture.pods("super").await;
-    let (other, certificate) = (supers.remove(1), format!("{}-tls", supers[0]));
+    let other = supers.remove(1);
+    let certificate = format!("{}-tls", supers[0]);
     let somebody = fixture.api::<ConfigMap>().get("kube-root-ca.crt").await.unwrap();
     let owner = json!({
         "apiVersion": "v1", "kind": "ConfigMap", "name": somebody.name_any(),
@@ -258,7 +263,8 @@ async fn volumes_that_cannot_grow(fixture: &OperatorFixture) {
     };
     eventually("two more super-nodes", all_five_up).await;
 
-    let (name, pods) = (before[0].0.strip_prefix("data-").unwrap(), fixture.api::<Pod>());
+    let name = before[0].0.strip_prefix("data-").unwrap();
+    let pods = fixture.api::<Pod>();
     let uid = pods.get(name).await.unwrap().uid();
     pods.delete(name, &DeleteParams::default()).await.unwrap();
     eventually("another pod on a volume that stays as it is", || async {
@@ -283,7 +289,8 @@ async fn retries_back_off(fixture: &OperatorFixture, operator: &Operator) {
     })
     .await;
     let now = read_counters();
-    let (rounds, writes) = (now.0 - before.0, now.1 - before.1);
+    let rounds = now.0 - before.0;
+    let writes = now.1 - before.1;
     // Three volumes are refused.
     assert!(writes < 2.0 * rounds, "{writes} writes in {rounds} reconciliations");
     fixture.wait_for_condition::<CacheCluster>("demo", "Degraded", "True").await;

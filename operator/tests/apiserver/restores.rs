@@ -20,7 +20,8 @@ const BUILT_IN: &str = "pvc,secrets,configmaps,serviceaccounts,pods,services,pdb
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restored_namespace_is_adopted_with_its_volumes() {
-    let (plane, tasks) = (ControlPlane::shared(), Tasks::new());
+    let plane = ControlPlane::shared();
+    let tasks = Tasks::new();
     let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, SPACE, SPACE).await;
 
     let operator = Operator::start(&plane, SPACE, &operator_env);
@@ -43,8 +44,8 @@ async fn a_restored_namespace_is_adopted_with_its_volumes() {
         std::fs::write(&file, list.to_string()).unwrap();
         format!("create --validate=false -f {}", file.display())
     });
-    let (before, voters) =
-        (kubectl(&format!("get {own} -o name")), locked(&fixture.tier).voters.clone());
+    let before = kubectl(&format!("get {own} -o name"));
+    let voters = locked(&fixture.tier).voters.clone();
     kubectl("delete cacheclusters,cachepools --all");
     eventually("an empty namespace", || async {
         let is_empty = kubectl(&format!("get cachemembers,{own} -o name")).is_empty();

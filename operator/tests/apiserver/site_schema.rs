@@ -212,8 +212,8 @@ async fn sites_of_released_crds_stay_valid_and_keep_every_field() {
 
         kind.install(json!(CacheSite::crd()), "current").await;
         for (name, spec) in &stored {
-            let (params, status) =
-                (PatchParams::default(), json!({ "status": { "appliedOn": 1 } }));
+            let params = PatchParams::default();
+            let status = json!({ "status": { "appliedOn": 1 } });
             kind.api.patch_status(name, &params, &Patch::Merge(status)).await.unwrap();
             let edit = Patch::Merge(json!({ "spec": { "tags": ["edited"] } }));
             let edited = kind.api.patch(name, &params, &edit).await.unwrap();

@@ -29,7 +29,8 @@ fn pods_get_extra_variables_volumes_and_cas() {
     for pod in &pods {
         assert_restricted(pod);
         let spec = pod.spec.as_ref().unwrap();
-        let (container, volumes) = (&spec.containers[0], spec.volumes.as_ref().unwrap());
+        let container = &spec.containers[0];
+        let volumes = spec.volumes.as_ref().unwrap();
         let env = container.env.as_ref().unwrap();
         assert_eq!(variable(pod, "HTTPS_PROXY").as_deref(), Some("http://proxy:3128"));
         let token = env.iter().find(|it| it.name == "TOKEN").unwrap().value_from.clone().unwrap();

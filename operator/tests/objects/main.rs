@@ -101,7 +101,8 @@ fn grace_period_covers_stop_wait_and_requests() {
         let text = variable(&node, name).unwrap();
         text.strip_suffix('s').unwrap().parse().unwrap()
     };
-    let (wait_s, finish_s) = (seconds("SHOAL_STOP_WAIT"), seconds("SHOAL_FINISH_WITHIN"));
+    let wait_s = seconds("SHOAL_STOP_WAIT");
+    let finish_s = seconds("SHOAL_FINISH_WITHIN");
     assert!(wait_s >= 5, "{wait_s} s is too short for endpoint updates to spread");
     assert_eq!(finish_s, 100);
     assert!(grace_s(&node) > wait_s + finish_s, "{} s", grace_s(&node));
@@ -172,7 +173,8 @@ fn more_client_certificates_are_mounted_in_one_directory() {
     let [super_node, node] = both(&with(&["shop", "blog", "shop"]));
     assert_eq!(variable(&super_node, "SHOAL_EDGE_TLS_DIR"), None);
     assert_eq!(both(&with(&[]))[1], node, "the list restarts nothing");
-    let (folder, spec) = (variable(&node, "SHOAL_EDGE_TLS_DIR").unwrap(), node.spec.unwrap());
+    let folder = variable(&node, "SHOAL_EDGE_TLS_DIR").unwrap();
+    let spec = node.spec.unwrap();
     let mounts = spec.containers[0].volume_mounts.as_ref().unwrap();
     let mount = mounts.iter().find(|mount| mount.mount_path == folder).unwrap();
     let volume = spec.volumes.iter().flatten().find(|volume| volume.name == mount.name).unwrap();

@@ -80,12 +80,14 @@ fn runtime_selects_the_folder_and_whether_there_is_a_sidecar() {
         let mirror = json!({ "registries": ["docker.io"], "runtime": runtime, "hostsDir": folder });
         node(json!({}), Some(mirror))
     };
-    let (default, drop_ins) = ("/etc/containerd/certs.d", "/etc/containers/registries.conf.d");
+    let default = "/etc/containerd/certs.d";
+    let drop_ins = "/etc/containers/registries.conf.d";
     for (runtime, given, folder) in
         [("Containerd", default, default), ("CRI-O", default, drop_ins), ("CRI-O", "/a", "/a")]
     {
         let mut pod = with(runtime, given);
-        let (sidecar, is_cri_o) = (sidecar(&mut pod), runtime == "CRI-O");
+        let sidecar = sidecar(&mut pod);
+        let is_cri_o = runtime == "CRI-O";
         assert!(command(&sidecar).contains(&format!("--hosts-dir {folder} ")), "{sidecar:?}");
         assert_eq!(command(&sidecar).contains("--cri-o"), is_cri_o);
         assert_eq!(sidecar.security_context.unwrap().se_linux_options.is_some(), is_cri_o);

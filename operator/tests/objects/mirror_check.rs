@@ -79,8 +79,10 @@ fn watch_images(later: &[(&str, i64)], now_s: i64) -> MirrorWatch {
 
 #[test]
 fn only_a_pull_from_a_mirrored_registry_is_reported() {
-    let (a, b) = (("docker.io/a@1", 30), ("docker.io/b@1", 20));
-    let (small, large) = (("docker.io/c@1", 10), ("docker.io/a@2", 40));
+    let a = ("docker.io/a@1", 30);
+    let b = ("docker.io/b@1", 20);
+    let small = ("docker.io/c@1", 10);
+    let large = ("docker.io/a@2", 40);
     for (later, now_s, pulled, why) in [
         (vec![a, b], LATER_S, None, "no pull"),
         (vec![a, b, small], LATER_S, Some(small.0), "a pull"),
@@ -113,7 +115,9 @@ fn report_stays_until_the_node_is_used_or_replaced() {
 
 #[test]
 fn every_node_gets_its_turn_and_few_are_watched_at_a_time() {
-    let (mut watch, ready, mut seen) = (MirrorWatch::default(), ready_nodes(100), BTreeSet::new());
+    let mut watch = MirrorWatch::default();
+    let ready = ready_nodes(100);
+    let mut seen = BTreeSet::new();
     for turn in 0..13 {
         let watched = watch.select(&ready, LATER_S + turn * 600);
         assert_eq!(watched.len(), WATCHED_MAX);

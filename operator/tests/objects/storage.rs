@@ -17,7 +17,8 @@ fn node(mut spec: Value, status: Value) -> Pod {
 fn new_pools_request_their_storage_and_running_pools_stay_as_they_are() {
     let storage = |storage: Value| json!({ "storage": storage });
     let own = |kind: &str| json!({ "resources": { kind: { "ephemeral-storage": "1Gi" } } });
-    let (new, earlier) = (Value::Null, json!({ "selector": "a=b" }));
+    let new = Value::Null;
+    let earlier = json!({ "selector": "a=b" });
     let requesting = json!({ "selector": "a=b", "storageRequested": true });
     for (spec, status, request) in [
         (json!({}), &new, json!("20Gi")),

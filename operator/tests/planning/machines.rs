@@ -48,12 +48,14 @@ impl MachinesModel {
     }
 
     fn plan(&mut self) -> Plan {
-        let (mut observed, mut machines) = (ObservedPool::default(), ObservedMachines::default());
+        let mut observed = ObservedPool::default();
+        let mut machines = ObservedMachines::default();
         for (number, machine) in self.machines.iter().enumerate() {
             observed.nodes.extend(machine.pod.as_ref().map(|pod| self.facts(number, pod)));
         }
         machines.replacing = self.replacing.clone();
-        let (size, max_unavailable) = (self.machines.len(), self.max_unavailable);
+        let size = self.machines.len();
+        let max_unavailable = self.max_unavailable;
         let wanted = DesiredPool { size, max_unavailable, ..DesiredPool::default() };
         let planned = plan(&observed, &machines, &wanted);
         self.replacing = planned.replacing;
@@ -229,7 +231,8 @@ fn an_excluded_node_with_a_volume_drains_once_another_is_available() {
 
 #[test]
 fn the_only_node_never_waits_in_a_drain() {
-    let (nodes, mut machines) = (list_outdated(1), ObservedMachines::default());
+    let nodes = list_outdated(1);
+    let mut machines = ObservedMachines::default();
     assert_eq!(list_ready_ops(&nodes, &machines, 1), [Op::DeletePod { member: "0".into() }]);
     assert_eq!(list_ready_ops(&nodes, &machines, 2), []);
     machines.has_other_pods = true;

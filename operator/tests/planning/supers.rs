@@ -39,7 +39,8 @@ fn round(
     let against = plan.ready().find(|step| world.lacks_consent(step));
     prop_assert!(against.is_none(), "{against:?} lacks the member's consent: {world:?}");
     for step in plan.ready().take(steps_before_crash) {
-        let (quorum, voters) = (world.has_quorum(), world.voters());
+        let quorum = world.has_quorum();
+        let voters = world.voters();
         let done = world.apply(step);
         prop_assert!(done.is_ok(), "{}: {}", step.op.name(), done.unwrap_err());
         let kept = !quorum || voters == 1 || world.has_quorum();
@@ -106,7 +107,8 @@ proptest! {
             if let Some(stale) = old.get(usize::from(which) % old.len().max(1)) {
                 // A suspended operator resumes and carries out its old plan.
                 for step in stale.ready().filter(|step| !step.op.target().is_empty()) {
-                    let (voters, quorum) = (world.voters(), world.has_quorum());
+                    let voters = world.voters();
+                    let quorum = world.has_quorum();
                     let change = matches!(step.op,
                         Op::Promote { .. } | Op::Replace { .. } | Op::Remove { .. });
                     if change {

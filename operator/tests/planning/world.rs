@@ -209,7 +209,7 @@ impl ClusterModel {
         self.learners.retain(|id, _| !self.removed.contains(id));
         if self.leader.as_ref().is_none_or(|id| !self.voters.contains(id) || !self.up(id)) {
             let next = self.voters.iter().find(|id| self.up(id)).cloned();
-            self.leader = next.filter(|_| self.has_quorum());
+            self.leader = if self.has_quorum() { next } else { None };
             self.leader_since = self.now;
         }
         if self.eager && self.has_quorum() {

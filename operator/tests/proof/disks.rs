@@ -36,7 +36,8 @@ fn change(kube: &Kube) -> StepOutcome {
         uids.sort();
         uids
     };
-    let (claims, pods) = (uids("persistentvolumeclaims"), uids("pods"));
+    let claims = uids("persistentvolumeclaims");
+    let pods = uids("pods");
     let before = origin::OriginAccessLog::read(kube)?.len();
     let annotation = json!({ "spec": { "pod": { "annotations": { "example.com/round": "2" } } } });
     kube.patch("cachepool", POOL, &annotation)?;

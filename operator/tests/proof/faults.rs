@@ -80,7 +80,8 @@ pub(crate) fn with_operator_kills(kube: &Kube, act: impl FnOnce() -> StepOutcome
 }
 
 fn kill_leaders(kube: &Kube, over: &Receiver<()>) -> usize {
-    let (mut kills, mut wait) = (0, FIRST_KILL_AFTER);
+    let mut kills = 0;
+    let mut wait = FIRST_KILL_AFTER;
     while over.recv_timeout(wait) == Err(RecvTimeoutError::Timeout) {
         let killed = kill_leader(kube).is_ok();
         kills += usize::from(killed);

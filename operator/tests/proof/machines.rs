@@ -117,7 +117,8 @@ pub(crate) fn node_local(kube: &Kube) -> StepOutcome {
 fn check_every_machine(kube: &Kube, machines: &[Value]) -> StepOutcome {
     let service = kube.get("service", &format!("{CLUSTER}-local"));
     let port = service["spec"]["ports"][0]["nodePort"].as_u64().ok_or("no port on the machines")?;
-    let (mut served, mut outside) = (Vec::new(), String::new());
+    let mut served = Vec::new();
+    let mut outside = String::new();
     for machine in machines.iter().map(name) {
         // A terminating node may still exist on this machine.
         let own = |pod: &Value| pod["spec"]["nodeName"] == *machine && serves(pod);
@@ -125,7 +126,8 @@ fn check_every_machine(kube: &Kube, machines: &[Value]) -> StepOutcome {
         let node = node.as_ref().map(name).ok_or(format!("no node on {machine}"))?;
         let before = requests_served(kube, &node)?;
         let sums = run_local_load(kube, &machine)?;
-        let (verified, failed) = (sums["verified"].as_u64(), sums["failed"].as_u64());
+        let verified = sums["verified"].as_u64();
+        let failed = sums["failed"].as_u64();
         let more = requests_served(kube, &node)? - before;
         if failed != Some(0) || verified < Some(LOCAL_ANSWERS_MIN) {
             return Err(format!("{machine}: {verified:?} were answered and {failed:?} failed"));

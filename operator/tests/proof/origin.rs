@@ -61,7 +61,8 @@ impl OriginAccessLog {
     /// Bytes that the origin sent for objects that the cluster had fresh, starting at response
     /// number `from`.
     pub(crate) fn redundant_bytes(&self, from: usize) -> u64 {
-        let (mut last, mut again) = (BTreeMap::new(), 0);
+        let mut last = BTreeMap::new();
+        let mut again = 0;
         for (number, answer) in self.0.iter().enumerate() {
             let before = last.insert(answer.uri.as_str(), answer.at);
             let fresh = before.is_some_and(|at| answer.at - at < FRESH_S);

@@ -69,7 +69,8 @@ fn select(kube: &Kube, machine: &str, selected: bool) -> Result<(), String> {
 
 /// The rollout stalls after one machine, and the previous image repairs it.
 fn roll_to_missing_image(kube: &Kube, all: &[String]) -> StepOutcome {
-    let (repository, policy) = (kube.settings.repository("shoal"), &kube.settings.pull_policy);
+    let repository = kube.settings.repository("shoal");
+    let policy = &kube.settings.pull_policy;
     let image = json!({ "repository": repository, "tag": "missing", "pullPolicy": policy });
     kube.patch("cachepool", POOL, &json!({ "spec": { "image": image } }))?;
     let message = kube.wait_for_condition(POOL, "Stalled")?;

@@ -32,7 +32,8 @@ const FLOOD_USES: usize = 4;
 
 /// Runs and pins the Deployment, stops the registry, and destroys the Deployment's machine.
 pub(crate) fn lose_sources(kube: &Kube) -> StepOutcome {
-    let machine = machines::others(kube).pop().filter(|_| kube.settings.machines.is_some());
+    let machine =
+        if kube.settings.machines.is_some() { machines::others(kube).pop() } else { None };
     let Some(machine) = machine else {
         return Ok("skipped: this test does not control the machines".to_owned());
     };
@@ -149,7 +150,8 @@ pub(crate) fn start_on_new_machine(kube: &Kube) -> StepOutcome {
     let flooded = replaced.and_then(|()| flood(kube));
     lost::renew(kube, &machine)?;
     let flooded_mib = flooded?;
-    let (digest, pinned) = (wait_for_deployment(kube)?, pin_status(kube));
+    let digest = wait_for_deployment(kube)?;
+    let pinned = pin_status(kube);
     if pinned["resolved"] != *digest {
         return Err(format!("the Deployment runs {digest}, but the pin's status is {pinned}"));
     }
@@ -165,7 +167,8 @@ pub(crate) fn start_on_new_machine(kube: &Kube) -> StepOutcome {
 fn flood(kube: &Kube) -> Result<usize, String> {
     let log = OriginAccessLog::read(kube)?;
     let path = log.find_path(1 << 20).ok_or("the origin has sent no object of 1 MiB")?;
-    let (host, count) = (format!("Host: {HOST}"), 2 * STORE_MIB);
+    let host = format!("Host: {HOST}");
+    let count = 2 * STORE_MIB;
     let nodes: Vec<Value> = pods(kube, "node").into_iter().filter(serves).collect();
     for node in &nodes {
         let address = mirror::format_url_host(node["status"]["podIP"].as_str().unwrap_or_default());

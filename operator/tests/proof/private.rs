@@ -95,8 +95,10 @@ pub(crate) fn pull(kube: &Kube, machines: &[Value]) -> StepOutcome {
     wait_for_hosts(kube, HOSTS_DIR, true)?;
     let mut cost = Vec::new();
     for machine in machines.iter().map(name) {
-        for secret in [None, Some("stranger")].into_iter().filter(|_| !cost.is_empty()) {
-            refused(kube, &machine, &image, secret)?;
+        if !cost.is_empty() {
+            for secret in [None, Some("stranger")] {
+                refused(kube, &machine, &image, secret)?;
+            }
         }
         let before = facts.sent();
         mirror::run(kube, &machine, &image, Some("reader"))?;

@@ -66,7 +66,7 @@ impl ProofReport {
     pub(crate) fn open(settings: &ProofSettings) -> Self {
         let file = settings.out.join("e2e.json");
         let fresh = settings.wants("install");
-        let before = fs::read_to_string(&file).ok().filter(|_| !fresh);
+        let before = if fresh { None } else { fs::read_to_string(&file).ok() };
         let document = before.and_then(|text| serde_json::from_str(&text).ok());
         let document = document.unwrap_or_else(|| {
             json!({

@@ -36,7 +36,8 @@ pub(crate) fn purge_and_prefetch(kube: &Kube) -> StepOutcome {
     let nodes = pods(kube, "node").len() as u64;
     let paths: Vec<&str> = log.sent(0).into_iter().take(URLS).collect();
     let urls: Vec<String> = paths.iter().map(|path| format!("http://{HOST}{path}")).collect();
-    let (purge, prefetch) = ("cachepurge", "cacheprefetch");
+    let purge = "cachepurge";
+    let prefetch = "cacheprefetch";
     let purges = json!({ "purges": [{ "site": "files" }] });
     let purged = complete(kube, purge, "CachePurge", purges)?;
     let acknowledged = purged["nodesAcknowledged"].as_u64();
@@ -44,7 +45,8 @@ pub(crate) fn purge_and_prefetch(kube: &Kube) -> StepOutcome {
         return Err(format!("{nodes} nodes, but the purge's status is {purged}"));
     }
     let fetched = complete(kube, prefetch, "CachePrefetch", json!({ "urls": urls }))?;
-    let (total, done) = (fetched["total"].as_u64(), fetched["done"].as_u64());
+    let total = fetched["total"].as_u64();
+    let done = fetched["done"].as_u64();
     if done != total || total < Some(urls.len() as u64 * nodes) || fetched["failed"] != 0 {
         return Err(format!(
             "{} URLs, {nodes} nodes, but the prefetch's status is {fetched}",

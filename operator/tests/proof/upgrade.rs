@@ -26,7 +26,8 @@ pub(crate) fn upgrade_operator(kube: &Kube) -> StepOutcome {
     kube.wait_for_condition(per_machine::POOL, "Ready")?;
     private::wait_for_hosts(kube, HOSTS_DIR, true)?;
     steps::warm(kube)?;
-    let (before, all) = (versions::uids(kube), machines::all(kube));
+    let before = versions::uids(kube);
+    let all = machines::all(kube);
     let [old, new] = &kube.settings.versions;
     steps::operator(kube, &steps::chart(), new)?;
     per_machine::wait_for_nodes_on(kube, &all)?;
@@ -69,9 +70,10 @@ fn wait_for_rollout(kube: &Kube) -> StepOutcome {
     let [old, new] = &kube.settings.versions;
     let nodes = 2 + machines::all(kube).len();
     let mut mixed = [0_usize; 2];
-    let (mut polls, count) = (0, |seen: &BTreeMap<_, usize>, role: &str, version: &String| {
+    let mut polls = 0;
+    let count = |seen: &BTreeMap<_, usize>, role: &str, version: &String| {
         seen.get(&(role.to_owned(), version.clone())).copied().unwrap_or_default()
-    });
+    };
     kube.wait(600.0, "the upgrade", || {
         let seen = steps::serving(kube);
         polls += 1;

@@ -97,7 +97,8 @@ impl BudgetConfig {
                 return Err((value.to_string(), remedy));
             }
         }
-        match self.wait_ms.filter(|_| !self.is_cluster_wide()) {
+        let local_wait_ms = if self.is_cluster_wide() { None } else { self.wait_ms };
+        match local_wait_ms {
             Some(wait_ms) => Err((
                 wait_ms.to_string(),
                 "wait_ms needs concurrent_requests, requests_per_s, bytes_per_s or max_pause_s",

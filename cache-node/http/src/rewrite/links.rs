@@ -158,7 +158,8 @@ pub fn adapt_headers(site: &Site, front: ClientEndpoint<'_>, headers: &mut Heade
     let tag = tag.as_bytes();
     let opaque = tag.strip_prefix(b"W/").unwrap_or(tag).strip_suffix(b"\"").unwrap_or_default();
     let tag = [b"W/", opaque, b"-", &version.as_bytes()[..8], b"\""].concat();
-    match HeaderValue::from_bytes(&tag).ok().filter(|_| opaque.starts_with(b"\"")) {
+    let value = if opaque.starts_with(b"\"") { HeaderValue::from_bytes(&tag).ok() } else { None };
+    match value {
         Some(tag) => headers.insert(ETAG, tag),
         None => headers.remove(ETAG),
     };

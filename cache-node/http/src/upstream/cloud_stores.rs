@@ -46,7 +46,8 @@ fn classify_google_path(path: &str) -> ResourceKind {
     }
     // In this API, the slashes in an object's name are encoded.
     let segments = plain_segments(path.strip_prefix("/download").unwrap_or(path));
-    match segments.filter(|_| is_plain).as_deref() {
+    let segments = if is_plain { segments } else { None };
+    match segments.as_deref() {
         Some(["storage", "v1", "b", _, "o", _]) => ResourceKind::Content,
         Some(["storage", "v1", "b", _, "o"]) => ResourceKind::Listing,
         _ => ResourceKind::Control,

@@ -93,8 +93,10 @@ impl Upstream for ModelHub {
         let path = split_query(target).0;
         policy.has_optional_token = policy.resource == ResourceKind::Content;
         let shares = site.digests && site.origin_authorizes() && plain_segments(path).is_some();
-        policy.digest_group = split_file(path).filter(|_| shares).map(|(repository, revision)| {
-            DigestGroup { prefix: format!("/{repository}/"), is_immutable: is_commit(revision) }
+        let shared_file = if shares { split_file(path) } else { None };
+        policy.digest_group = shared_file.map(|(repository, revision)| DigestGroup {
+            prefix: format!("/{repository}/"),
+            is_immutable: is_commit(revision),
         });
     }
 

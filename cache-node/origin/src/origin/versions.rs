@@ -41,7 +41,9 @@ impl OriginVersions {
 
     /// The object with its current version, unless it already names one.
     pub fn resolve(&self, object: ObjectName) -> ObjectName {
-        match self.by_path.get(object.path()).filter(|_| object.version().is_empty()) {
+        let known =
+            if object.version().is_empty() { self.by_path.get(object.path()) } else { None };
+        match known {
             Some(version) => object.with_version(*version),
             None => object,
         }

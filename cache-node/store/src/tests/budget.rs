@@ -93,7 +93,8 @@ async fn growing_object_stops_at_the_budget_and_frees_its_space() {
 #[tokio::test]
 async fn objects_without_bytes_are_bounded_in_number() {
     let dir = tempfile::tempdir().unwrap();
-    let (dir_path, budget_bytes) = (dir.path().to_owned(), 64 * MIB as u64);
+    let dir_path = dir.path().to_owned();
+    let budget_bytes = 64 * MIB as u64;
     let config = StoreConfig {
         dir: dir_path,
         budget_bytes,
@@ -161,7 +162,8 @@ async fn budget_holds_under_concurrent_fills_reads_and_removals() {
     let store = open(dir.path(), budget_bytes, MIB).await;
     let stop = Arc::new(AtomicBool::new(false));
     let watcher = {
-        let (store, stop) = (Arc::clone(&store), Arc::clone(&stop));
+        let store = Arc::clone(&store);
+        let stop = Arc::clone(&stop);
         std::thread::spawn(move || {
             let mut samples = 0u64;
             while !stop.load(Ordering::Acquire) {
@@ -204,7 +206,8 @@ async fn budget_holds_under_concurrent_fills_reads_and_removals() {
     store.shared.disk.reclaim_waiting();
     let usage = store.usage();
     let on_disk: u64 = files(dir.path()).iter().map(|(_, length)| length).sum();
-    let (mut small_bytes, mut charged_bytes) = (0, 0);
+    let mut small_bytes = 0;
+    let mut charged_bytes = 0;
     for (key, _) in store.list(None, LIST_MAX) {
         let object = store.get(&key).await.unwrap();
         let length = object.manifest().length();
@@ -246,7 +249,8 @@ async fn run(steps: Vec<StoreOperation>) {
     const BUDGET: usize = 4 * CHUNK;
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), BUDGET, 0).await;
-    let (mut partials, mut held) = (Vec::new(), Vec::new());
+    let mut partials = Vec::new();
+    let mut held = Vec::new();
     for step in steps {
         match step {
             StoreOperation::Put(number, length) => {

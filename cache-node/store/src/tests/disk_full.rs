@@ -192,7 +192,8 @@ async fn overfill_with_small_bodies(test: &str, refusals_max: u32) {
     let Some(dir) = small_directory(test) else { return };
     let store = open(dir.path(), 1024 * MIB, 0).await;
     store.shared.disk.pack.refuse_bodies();
-    let (mut stored, mut refused) = (0, 0);
+    let mut stored = 0;
+    let mut refused = 0;
     for number in 0..8000 {
         match try_put(&store, head(number, Some(SMALL)), &body(number, SMALL)).await {
             Ok(_) => stored += 1,

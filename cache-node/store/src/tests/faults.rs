@@ -247,7 +247,8 @@ async fn power_failure_loses_only_the_newest_objects_and_corrupts_none() {
 #[tokio::test]
 async fn a_small_protected_body_survives_a_power_failure() {
     for (length, is_stored_again) in [(CHUNK, false), (20 * KIB, false), (20 * KIB, true)] {
-        let (dir, after) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let after = tempfile::tempdir().unwrap();
         let store = open(dir.path(), 3 * MIB, 0).await;
         let object = put(&store, 1, length).await.object_id();
         store.protect(vec![(key(1), object)]).await.unwrap();

@@ -42,7 +42,8 @@ async fn each_object_of_a_batch_gets_its_own_result_and_survives_a_restart() {
 async fn a_cancelled_caller_does_not_hold_up_its_batch() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), 16 * MIB, MIB).await;
-    let (first, second) = (receive(&store, 1, KIB).await, receive(&store, 2, KIB).await);
+    let first = receive(&store, 1, KIB).await;
+    let second = receive(&store, 2, KIB).await;
     let mut cancelled = Box::pin(first.finish(1024));
     assert!(futures::poll!(&mut cancelled).is_pending());
     assert_eq!(store.shared.finish_queue.count(), 1);

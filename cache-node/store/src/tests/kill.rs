@@ -84,7 +84,8 @@ async fn a_kill_loses_nothing_finished() {
 /// objects.
 async fn verify(store: &Store, dir: &Path) -> usize {
     let listed = store.list(None, LIST_MAX);
-    let (mut large, mut packed) = (0, 0);
+    let mut large = 0;
+    let mut packed = 0;
     for (key, _) in &listed {
         let number = number(key);
         let held = assert_held(store, number, length(number)).await;
@@ -136,7 +137,8 @@ async fn run_random_operation(store: &Arc<Store>, draw: &mut SeededRandom) {
         2 => {
             if let Some(object) = store.get(&key(number)).await {
                 let head = ObjectHead { status: 203, ..object.manifest().head().clone() };
-                let (length, hashes) = (object.manifest().length(), object.manifest().hashes());
+                let length = object.manifest().length();
+                let hashes = object.manifest().hashes();
                 let renewed = Manifest::new(head, length, hashes.to_vec()).unwrap();
                 // The object may have been evicted in the meantime.
                 let _ = store.refresh(renewed).await;

@@ -22,9 +22,12 @@ const SMALL: usize = 2 * KIB;
 
 fn record(number: u64, length: u64) -> ObjectRecord {
     let object_id = ObjectId::new(*blake3::hash(&number.to_le_bytes()).as_bytes());
-    let (file, chunks, stored_ms) = (FileId::random().unwrap(), 1, number);
+    let file = FileId::random().unwrap();
+    let chunks = 1;
+    let stored_ms = number;
     let charge_bytes = length + 600;
-    let (absent, chunk_size) = (Vec::new(), CHUNK as u32);
+    let absent = Vec::new();
+    let chunk_size = CHUNK as u32;
     ObjectRecord {
         slot: None,
         file,

@@ -86,7 +86,8 @@ async fn new_body_enters_a_full_memory_cache_at_its_first_read() {
 async fn slot_is_reused_only_after_its_last_reader() {
     let dir = tempfile::tempdir().unwrap();
     let Some(store) = open_with_pack(dir.path(), 16 * MIB).await else { return };
-    let (removed, replaced) = (put(&store, 1, PACKED).await, put(&store, 2, PACKED).await);
+    let removed = put(&store, 1, PACKED).await;
+    let replaced = put(&store, 2, PACKED).await;
     store.remove(&key(1)).await.unwrap();
     try_put(&store, head(2, Some(PACKED)), &body(9, PACKED)).await.unwrap();
     put(&store, 3, PACKED).await;
@@ -132,7 +133,8 @@ async fn start_frees_the_slots_without_a_record() {
 async fn older_record_for_a_reused_slot_is_dropped() {
     let dir = tempfile::tempdir().unwrap();
     let Some(store) = open_with_pack(dir.path(), 16 * MIB).await else { return };
-    let (old, new) = (put(&store, 1, 2 * PACKED).await, put(&store, 2, PACKED).await);
+    let old = put(&store, 1, 2 * PACKED).await;
+    let new = put(&store, 2, PACKED).await;
     let start = new.body.slot().unwrap().blocks().start - 2;
     let overlap = |record: &mut record::ObjectRecord| {
         (record.slot, record.stored_ms) = (record::Slot::new(start, record.length), 1);

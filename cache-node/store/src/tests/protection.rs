@@ -171,7 +171,8 @@ async fn verification_does_not_trust_the_page_cache() {
     put_protected(&store, 1, 2 * MIB).await;
     assert_stored(&store, 1, 2 * MIB).await;
     let is_local = store.shared.disk.bodies.supports_cached_reads;
-    let Some(before) = count_disk_reads().filter(|_| is_local) else {
+    let reads = if is_local { count_disk_reads() } else { None };
+    let Some(before) = reads else {
         return skip::skip("the kernel does not count reads from the temporary directory's disk");
     };
     assert_eq!(store.verify(&key(1)).await, 2 * MIB as u64);

@@ -7,7 +7,8 @@ use crate::pass_through::CACHED_BEHIND_READERS_CHUNKS;
 async fn chunks_leave_memory_far_behind_the_slowest_reader_and_stay_readable() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), 128 * MIB, 64 * MIB).await;
-    let (count, chunk) = (CACHED_BEHIND_READERS_CHUNKS + 4, body(1, CHUNK));
+    let count = CACHED_BEHIND_READERS_CHUNKS + 4;
+    let chunk = body(1, CHUNK);
     let hash = ChunkHash::from_chunk(&chunk);
     let partial = store.begin(head(1, Some(count as usize * CHUNK))).await.unwrap();
     let first_cached =
@@ -16,7 +17,8 @@ async fn chunks_leave_memory_far_behind_the_slowest_reader_and_stay_readable() {
         partial.put_chunk(index, chunk.clone(), hash).await.unwrap();
     }
     assert_eq!(first_cached(), Some(0), "an object without readers stays in memory");
-    let (slow, fast) = (partial.begin_reading(0), partial.begin_reading(count - 3));
+    let slow = partial.begin_reading(0);
+    let fast = partial.begin_reading(count - 3);
     partial.put_chunk(count - 3, chunk.clone(), hash).await.unwrap();
     assert_eq!(first_cached(), Some(0), "the slow reader needs all chunks");
     fast.advance(count - 2);

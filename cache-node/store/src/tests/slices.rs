@@ -25,7 +25,8 @@ async fn slow_readers_hold_slices_once_memory_is_short() {
     assert_eq!(first.len(), SLICE_BYTES);
     let mut read = first.to_vec();
     while read.len() < whole.len() {
-        let (index, from) = (read.len() / CHUNK, read.len() % CHUNK);
+        let index = read.len() / CHUNK;
+        let from = read.len() % CHUNK;
         let slice = object.read_slice(index as u32, from, &mut slices).await.unwrap();
         assert!((1..=SLICE_BYTES).contains(&slice.len()));
         read.extend_from_slice(&slice);

@@ -86,7 +86,8 @@ impl ExchangeClient {
             node_id: self.me.0,
             uses: Vec::new(),
         };
-        let (hops, asked_ms) = (1 + u32::from(kind == ExchangeKind::Relay), clock::unix_ms());
+        let hops = 1 + u32::from(kind == ExchangeKind::Relay);
+        let asked_ms = clock::unix_ms();
         let Some(mut wire) = self.call(node, request, hops * READ_DEADLINE).await?.object else {
             return Ok(None);
         };
@@ -110,7 +111,8 @@ impl ExchangeClient {
         object: SmallObject,
         kind: ExchangeKind,
     ) -> Result<bool, RpcError> {
-        let (key, bytes) = (object.manifest.head().key.to_wire(), object.count_bytes());
+        let key = object.manifest.head().key.to_wire();
+        let bytes = object.count_bytes();
         let request = ExchangeRequest {
             kind: kind.into(),
             key,
@@ -204,9 +206,12 @@ impl ExchangeClient {
     ) -> Result<Option<ExchangeReply>, RpcError> {
         // Only gRPC carries the context of a trace.
         let is_traced = trace::current().is_some_and(|trace| trace.is_recorded());
-        let Some(connector) = self.connector.as_ref().filter(|_| !is_traced) else {
+        let Some(connector) = self.connector.as_ref() else {
             return Ok(None);
         };
+        if is_traced {
+            return Ok(None);
+        }
         let lanes_max = LANES_PER_NODE_MAX.min(LANES_MAX / self.view.borrow().members.len().max(1));
         let (idle, _in_use) = {
             let mut nodes = self.nodes.lock();

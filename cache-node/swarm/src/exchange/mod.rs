@@ -152,7 +152,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_cut_or_oversized_message_is_an_error() {
-        let (object, mut frame) = (build_object(), Vec::new());
+        let object = build_object();
+        let mut frame = Vec::new();
         write_message(&mut frame, &object).await.unwrap();
         let read = async |mut bytes: &[u8]| {
             read_message::<v1::SmallObject>(&mut bytes).await.map_err(|it| it.kind())

@@ -79,8 +79,9 @@ impl ExchangeService {
             }
             return Ok(reply);
         }
-        let (key, kind, metrics) =
-            (id_from("key", &request.key)?, request.kind(), self.peers.metrics());
+        let key = id_from("key", &request.key)?;
+        let kind = request.kind();
+        let metrics = self.peers.metrics();
         let now_ms = clock::unix_ms();
         // Relays take no permit: two nodes that relay reads to each other could deadlock.
         let _permit = self.calls.acquire_many(u32::from(kind != ExchangeKind::Relay)).await;

@@ -40,7 +40,8 @@ impl PieceSchedule {
     /// The earliest time at which the next chunk may be sent directly. A chunk that has begun is
     /// completed.
     fn allowed_ms(&self) -> u64 {
-        let paced_ms = self.paced_ms.filter(|_| self.sent == 0).unwrap_or(0);
+        let paced_ms = if self.sent == 0 { self.paced_ms } else { None };
+        let paced_ms = paced_ms.unwrap_or(0);
         (paced_ms + CHUNK_INTERVAL_MS).saturating_sub(BURST_MS)
     }
 

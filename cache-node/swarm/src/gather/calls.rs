@@ -24,7 +24,8 @@ pub(super) async fn listen(
     wanted: ChunkTarget,
     sender: mpsc::Sender<TaskMessage>,
 ) {
-    let (peer, tries) = (member.id, if mate { LISTEN_TRIES_MAX } else { 1 });
+    let peer = member.id;
+    let tries = if mate { LISTEN_TRIES_MAX } else { 1 };
     let mut events = peers.availability(&member, wanted).await.ok();
     let mut backoff = LISTEN_BACKOFF;
     for _ in 1..tries {

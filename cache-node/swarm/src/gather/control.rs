@@ -54,7 +54,9 @@ impl GatherRun<'_> {
             return Err(GatherError::OtherVersion);
         }
         let data = if data.is_empty() { self.live.join_pieces(index, hash) } else { Some(data) };
-        if let Some(data) = data.filter(|_| !self.live.has_chunk(index)) {
+        if let Some(data) = data
+            && !self.live.has_chunk(index)
+        {
             self.live.put_chunk(index, data, hash).await?;
             if let Some(filler) = self.filler {
                 self.live.sources().count_from_peer(filler);

@@ -208,7 +208,9 @@ async fn next_piece(
     match piece.unwrap_or_else(lost) {
         Ok(chunk) => Some((Ok(chunk?), Some(request))),
         Err(error) => {
-            if let Some(span) = request.span.as_mut().filter(|_| request.ended) {
+            if let Some(span) = request.span.as_mut()
+                && request.ended
+            {
                 span.fail(error.message.clone());
             }
             Some((Err(error), None))

@@ -82,10 +82,13 @@ impl Header {
 
     /// Decodes a header, unless its kind or length is invalid.
     pub(crate) fn decode(bytes: [u8; HEADER_BYTES]) -> Result<Self, BadFrame> {
-        let (code, mut numbers) = (bytes[0], &bytes[4..]);
+        let code = bytes[0];
+        let mut numbers = &bytes[4..];
         let kind = FrameKind::ALL.iter().find(|(_, known, _)| *known == code);
         let (kind, _, most) = *kind.ok_or(BadFrame::Kind(code))?;
-        let (number, index, length) = (numbers.get_u32(), numbers.get_u32(), numbers.get_u32());
+        let number = numbers.get_u32();
+        let index = numbers.get_u32();
+        let length = numbers.get_u32();
         if length > most {
             Err(BadFrame::Length { length, most })
         } else {

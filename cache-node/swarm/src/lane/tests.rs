@@ -28,8 +28,8 @@ use crate::{Lanes, Peers};
 const DEADLINE: Duration = Duration::from_secs(30);
 
 async fn holder_and_taker() -> (TestPeer, TestPeer, Manifest, Bytes) {
-    let (holder, taker) =
-        (node_by(TestTransport::Lane, 1).await, node_by(TestTransport::Lane, 2).await);
+    let holder = node_by(TestTransport::Lane, 1).await;
+    let taker = node_by(TestTransport::Lane, 2).await;
     let body = body(LENGTH);
     let manifest = holder.hold(&body).await;
     (holder, taker, manifest, body)

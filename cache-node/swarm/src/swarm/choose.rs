@@ -271,7 +271,8 @@ impl Swarm {
 fn permute_position(place: ZonePosition, draw: u64) -> u32 {
     let of = u64::from(place.total);
     let shares_no_factor = |step: &u64| {
-        let (mut a, mut b) = (of, *step);
+        let mut a = of;
+        let mut b = *step;
         while b > 0 {
             (a, b) = (b, a % b);
         }

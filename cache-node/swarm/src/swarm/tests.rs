@@ -56,7 +56,9 @@ fn each_chunk_enters_a_zone_once() {
 
 #[test]
 fn a_holder_in_another_zone_is_used_only_if_the_near_one_is_slow() {
-    let (mut swarm, near, far) = (Swarm::new(0, NodeId(1), 1, 7, CHUNK), NodeId(2), NodeId(3));
+    let mut swarm = Swarm::new(0, NodeId(1), 1, 7, CHUNK);
+    let near = NodeId(2);
+    let far = NodeId(3);
     swarm.on(0, SwarmEvent::Met(PeerInfo { id: near, zone: 1, mate: false }));
     swarm.on(0, SwarmEvent::Met(PeerInfo { id: far, zone: 2, mate: false }));
     swarm.on(0, SwarmEvent::Known { count: 20, all: true });
@@ -167,7 +169,8 @@ fn a_peer_cannot_claim_more_chunks_than_an_object_can_have() {
 fn a_swarm_of_any_size() {
     let asked = std::env::var("SWARM").unwrap_or_else(|_| "300,256".to_owned());
     let (nodes, chunks) = asked.split_once(',').unwrap();
-    let (nodes, chunks) = (nodes.parse().unwrap(), chunks.parse().unwrap());
+    let nodes = nodes.parse().unwrap();
+    let chunks = chunks.parse().unwrap();
     let link =
         SimulationSetup { chunk_bytes: 1 << 20, rate: 125_000_000, latency_us: 250, ..sixteen() };
     let out = simulate(SimulationSetup { nodes, chunks, shows_progress: true, ..link });

@@ -7,12 +7,14 @@ use super::*;
 const PULL_DEADLINE: Duration = Duration::from_secs(60);
 
 async fn pull_with_liar(transport: TestTransport, lie: PeerLie) -> TestPeer {
-    let (honest, taker) = (node_by(transport, 1).await, node_by(transport, 2).await);
+    let honest = node_by(transport, 1).await;
+    let taker = node_by(transport, 2).await;
     let body = body(LENGTH);
     let manifest = honest.hold(&body).await;
     let liar = liar(transport, body.clone(), lie, &honest.tasks).await;
     let live = taker.begin(Some(LENGTH), None).await;
-    let (holders, gatherer) = ([honest.me.clone(), liar], taker.gatherer(&[]));
+    let holders = [honest.me.clone(), liar];
+    let gatherer = taker.gatherer(&[]);
     let pull = gatherer.pull(&manifest, &holders, &live);
     let pulled = tokio::time::timeout(PULL_DEADLINE, pull).await;
     pulled
@@ -56,12 +58,14 @@ async fn holder_that_lost_the_object_causes_no_extra_bytes() {
 async fn pull_from_only_a_liar_fails_as_stuck() {
     let lies = [PeerLie::Cut, PeerLie::Unasked];
     for (way, lie) in TestTransport::ALL.into_iter().flat_map(|way| lies.map(|lie| (way, lie))) {
-        let (taker, other) = (node_by(way, 1).await, node_by(way, 2).await);
+        let taker = node_by(way, 1).await;
+        let other = node_by(way, 2).await;
         let body = body(LENGTH);
         let manifest = other.hold(&body).await;
         let liar = liar(way, body, lie, &other.tasks).await;
         let live = taker.begin(Some(LENGTH), None).await;
-        let (holders, gatherer) = ([liar], taker.gatherer(&[]));
+        let holders = [liar];
+        let gatherer = taker.gatherer(&[]);
         let pull = gatherer.pull(&manifest, &holders, &live);
         let pulled = tokio::time::timeout(PULL_DEADLINE, pull).await;
         let failed = pulled.expect("the pull never ends");

@@ -17,7 +17,8 @@ async fn flood(node: &TestPeer) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_object_stays_while_a_peer_pulls_it() {
-    let (holder, taker) = (node(1).await, node(2).await);
+    let holder = node(1).await;
+    let taker = node(2).await;
     let object = holder.hold(&body(LENGTH)).await.object_id();
     let _pull = taker.peers.members(&holder.me, KEY, object, follower(&taker)).await.unwrap();
     flood(&holder).await;
@@ -26,8 +27,11 @@ async fn an_object_stays_while_a_peer_pulls_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_object_stays_while_a_follower_lags_behind_its_fill() {
-    let (filler, taker, lease) = (node(1).await, node(2).await, LeaseId(77));
-    let (entry, live) = (filler.fills.expect(KEY), filler.begin(Some(LENGTH), Some(lease)).await);
+    let filler = node(1).await;
+    let taker = node(2).await;
+    let lease = LeaseId(77);
+    let entry = filler.fills.expect(KEY);
+    let live = filler.begin(Some(LENGTH), Some(lease)).await;
     entry.begin(Some(lease));
     entry.live(live.clone());
     let events = taker.peers.follow(&filler.me, KEY, lease, follower(&taker), false, 0).await;

@@ -16,7 +16,8 @@ fn piece(index: u32, offset: usize, data: &'static str) -> FillPiece {
 }
 
 async fn begin_fill(filler: &TestPeer, length: Option<usize>) -> (FillEntry, Arc<Live>) {
-    let (entry, live) = (filler.fills.expect(KEY), filler.begin(length, Some(LEASE)).await);
+    let entry = filler.fills.expect(KEY);
+    let live = filler.begin(length, Some(LEASE)).await;
     entry.begin(Some(LEASE));
     filler.fills.register_growing(&live);
     entry.live(live.clone());
@@ -32,9 +33,12 @@ async fn follow_fill(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_receives_each_byte_of_a_slow_response_once() {
-    let (filler, taker) = (node(1).await, node(2).await);
-    let ((_entry, filled), live) = (begin_fill(&filler, None).await, taker.begin(None, None).await);
-    let (body, gatherer) = (body(2 * CHUNK_BYTES + 500), taker.gatherer(&[]));
+    let filler = node(1).await;
+    let taker = node(2).await;
+    let (_entry, filled) = begin_fill(&filler, None).await;
+    let live = taker.begin(None, None).await;
+    let body = body(2 * CHUNK_BYTES + 500);
+    let gatherer = taker.gatherer(&[]);
     let events = follow_fill(&taker, &filler.me).await;
     let fill = async {
         let tail = filled.open_tail();
@@ -66,7 +70,8 @@ async fn earlier_versions_copies_and_downloads_get_only_hashes() {
         let filler = node(1).await;
         let (_entry, live) = begin_fill(&filler, length).await;
         put(&live, &body(LENGTH), 0..1).await;
-        let (key, lease_id) = (KEY.to_wire(), LEASE.0);
+        let key = KEY.to_wire();
+        let lease_id = LEASE.0;
         let request = v1::FollowRequest { key, lease_id, copy, pieces, ..Default::default() };
         let events = filler.service.follow(tonic::Request::new(request)).await.unwrap();
         let mut events = events.into_inner().skip(2);
@@ -83,7 +88,8 @@ async fn earlier_versions_copies_and_downloads_get_only_hashes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn announced_chunk_is_requested_without_a_report_from_the_filler() {
-    let (filler, taker) = (node(1).await, node(2).await);
+    let filler = node(1).await;
+    let taker = node(2).await;
     let (_entry, filled) = begin_fill(&filler, Some(LENGTH)).await;
     let live = taker.begin(Some(LENGTH), None).await;
     live.set_growth(filled.growth());
@@ -93,7 +99,8 @@ async fn announced_chunk_is_requested_without_a_report_from_the_filler() {
     crate::store::PartialObject::put_chunk(&filled, 0, chunk, hash).await.unwrap();
     let announced = FillEvent::Chunk { index: 0, hash, data: Bytes::new() };
     let events = futures::stream::iter([Ok(announced)]).chain(futures::stream::pending()).boxed();
-    let (gatherer, mut progress) = (taker.gatherer(&[]), live.watch());
+    let gatherer = taker.gatherer(&[]);
+    let mut progress = live.watch();
     let others = crate::OtherFollowers::default();
     tokio::select! {
         ended = gatherer.follow(&filler.me, &live, others, events) => panic!("{ended:?}"),

@@ -38,7 +38,8 @@ impl RefusalFixture {
         let refusals = RefusalRecorder::new(metrics.clone());
         let router = rpc::server(refusals.clone()).add_service(service.into_servers().0);
         let acceptor = ClusterListener::new(listener, &Security::Insecure, None, refusals);
-        let (tasks, grace) = (Tasks::new(), Duration::from_millis(100));
+        let tasks = Tasks::new();
+        let grace = Duration::from_millis(100);
         let stop = tasks.token();
         tasks.spawn("peer", async move {
             rpc::serve_at(router, acceptor, stop, grace).await.unwrap();

@@ -147,7 +147,8 @@ impl ServesLanes for LaneLiar {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_transfer_counts_as_one_use_of_the_holders_object() {
     for transport in TestTransport::ALL {
-        let (holder, taker) = (node_by(transport, 1).await, node_by(transport, 2).await);
+        let holder = node_by(transport, 1).await;
+        let taker = node_by(transport, 2).await;
         let manifest = holder.hold(&body(LENGTH)).await;
         let gatherer = taker.gatherer(&[]);
         for is_popular in [false, true] {

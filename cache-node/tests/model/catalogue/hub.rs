@@ -20,7 +20,8 @@ impl UpstreamBuilder<'_> {
         }
         let revision = self.rng.pick(&[COMMIT, COMMIT, "main"]);
         let immutable = (if revision == COMMIT { 100 } else { 0 }, Immutable);
-        let (public, gated) = (self.add_group(&User::ALL), self.add_private_group());
+        let public = self.add_group(&User::ALL);
+        let gated = self.add_private_group();
         let file =
             |model: &str, name: &str| format!("/org{{run}}/{model}/resolve/{revision}/{name}");
         let mut weights = Resource::new(&file("gated", "model.bin"), "weights", gated);

@@ -25,7 +25,8 @@ impl UpstreamBuilder<'_> {
             self.scenario.credential_location =
                 self.rng.pick(&[CredentialLocation::Bearer, CredentialLocation::Cookie]);
         }
-        let (length, team) = (self.pick_length(), self.add_private_group());
+        let length = self.pick_length();
+        let team = self.add_private_group();
         self.add_repository(MockHost::Origin, "team{run}/app", team, length, 0);
         // A second repository, or the same name in another registry. It usually lacks the first
         // repository's content.

@@ -20,14 +20,10 @@ impl UpstreamBuilder<'_> {
     pub(super) fn build_web(&mut self) {
         let scheme = self.rng.pick(&["basic", "bearer"]);
         let by_origin = self.choose_access(65, scheme, "/open{run}/*");
-        let (api_key, proxy) = (
-            CredentialLocation::Header("x-api-key"),
-            CredentialLocation::Header("x-forwarded-user"),
-        );
-        let (token, ticket) = (
-            CredentialLocation::Parameter("token"),
-            CredentialLocation::Parameter(CUSTOM_PARAMETER),
-        );
+        let api_key = CredentialLocation::Header("x-api-key");
+        let proxy = CredentialLocation::Header("x-forwarded-user");
+        let token = CredentialLocation::Parameter("token");
+        let ticket = CredentialLocation::Parameter(CUSTOM_PARAMETER);
         let locations = [
             CredentialLocation::Bearer,
             CredentialLocation::Cookie,
@@ -64,7 +60,8 @@ impl UpstreamBuilder<'_> {
             self.add(Resource { delivery: Delivery::Renamed(first), ..old }, &[]);
         }
         if self.scenario.sets("credentials.secret") && self.scenario.sets("{origin}") {
-            let (only_site, everyone) = (self.add_group(&[Site]), self.add_group(&User::ALL));
+            let only_site = self.add_group(&[Site]);
+            let everyone = self.add_group(&User::ALL);
             let chosen = self.add(Resource::new("/open{run}/chosen", "chosen", only_site), &[]);
             let away = Resource::new("/open{run}/away", "away", everyone);
             self.add(Resource { delivery: Delivery::Bounced(chosen), ..away }, &[]);
@@ -132,7 +129,8 @@ impl UpstreamBuilder<'_> {
     /// A git-lfs object, and a public page whose URL ends in the same digest.
     fn add_objects_by_digest(&mut self) {
         self.set("digests = true");
-        let (private, public) = (self.add_private_group(), self.add_group(&User::ALL));
+        let private = self.add_private_group();
+        let public = self.add_group(&User::ALL);
         let mut object =
             Resource::new("/team{run}/app.git/info/lfs/objects/{digest}", "object", private);
         (object.length, object.quirks) = (self.pick_length(), vec![Immutable]);

@@ -20,7 +20,8 @@ fn is_guest(client: &ClientExchange) -> bool {
 
 /// The requests of guests for a URL that the origin has refused to a guest, and has withheld since.
 fn list_closed_reads(history: &RunHistory) -> Vec<&ClientExchange> {
-    let (site, events) = (SiteRules(&history.site), &history.events);
+    let site = SiteRules(&history.site);
+    let events = &history.events;
     // A registry also refuses a client that has no token yet.
     if !site.origin_authorises() || history.world.scenario.kind == UpstreamKind::Registry {
         return Vec::new();

@@ -18,7 +18,8 @@ fn expected_coding<'a>(history: &'a RunHistory, client: &ClientExchange) -> Opti
 /// Only whole responses are compressed, in the site's preferred coding, with `Vary`, and with a weak
 /// `ETag` or an `ETag` that is unique to the compressed bytes.
 pub(super) fn check_compressed_responses(history: &RunHistory) -> Vec<RuleViolation> {
-    let (mut violations, mut digests) = (Vec::new(), HashMap::new());
+    let mut violations = Vec::new();
+    let mut digests = HashMap::new();
     for client in &history.events.clients {
         let headers = &client.response.headers;
         let Some(coding) = headers.get("content-encoding") else { continue };

@@ -17,7 +17,9 @@ fn is_temporary_failure(status: u16) -> bool {
 /// A client repeats a request at a node that has stored the answer. It gets that copy if the copy
 /// is fresh or within `stale-if-error`, and the origin never has to send the bytes again.
 pub(super) fn check_copies_outlast_failures(history: &RunHistory) -> Vec<RuleViolation> {
-    let (world, site, events) = (&history.world, SiteRules(&history.site), &history.events);
+    let world = &history.world;
+    let site = SiteRules(&history.site);
+    let events = &history.events;
     let judge = |client: &ClientExchange| {
         let request = &client.request;
         let index = find_requested_resource(world, request)?;
@@ -73,7 +75,9 @@ fn is_anonymous_read(client: &ClientExchange) -> bool {
 /// the transfers of that content while they waited. All clients of a group had arrived long before
 /// the first transfer began.
 fn list_stalled_crowds(history: &RunHistory) -> Vec<Vec<&HostExchange>> {
-    let (world, site, events) = (&history.world, SiteRules(&history.site), &history.events);
+    let world = &history.world;
+    let site = SiteRules(&history.site);
+    let events = &history.events;
     let find_transfers = |first: &HostExchange| {
         let index = first.transferred?.resource;
         world.scenario.resources[index].has(Quirk::Stalls).then_some(())?;
@@ -114,7 +118,9 @@ pub(super) fn check_crowds_share_a_late_response(history: &RunHistory) -> Vec<Ru
 
 /// `ttl.default_s` counts from the receipt of a response, whatever its `Age`.
 pub(super) fn check_site_lifetimes_ignore_age(history: &RunHistory) -> Vec<RuleViolation> {
-    let (world, site, events) = (&history.world, SiteRules(&history.site), &history.events);
+    let world = &history.world;
+    let site = SiteRules(&history.site);
+    let events = &history.events;
     let expires_early = |client: &&ClientExchange| {
         let resource = &world.scenario.resources[client.visit.resource];
         let lifetime = read_seconds(&site.ttl(client.request.path())["default_s"]);

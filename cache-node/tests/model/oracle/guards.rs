@@ -29,7 +29,10 @@ fn is_same_client(one: &ClientExchange, other: &ClientExchange) -> bool {
 fn read_limit(history: &RunHistory, key: &str) -> Option<(f64, f64)> {
     let limits = &history.site["client_limits"];
     let applies = limits["count_only"] != true && limits["exempt"].is_null();
-    let rate = limits[key].as_f64().filter(|_| applies)?;
+    let rate = limits[key].as_f64()?;
+    if !applies {
+        return None;
+    }
     Some((rate, rate * limits["burst_s"].as_f64().unwrap_or(10.0)))
 }
 

@@ -62,10 +62,11 @@ pub(super) fn find_reuse_limits(
     request: &WireRequest,
     ending: &UpstreamOutcome,
 ) -> Option<ReuseLimits> {
-    let (last, path) = (&ending.whole.response, request.path());
+    let last = &ending.whole.response;
+    let path = request.path();
     let ttl = site.ttl(path);
     let is_anonymous = path.starts_with("/.shoal/") || strip_credentials(request) == *request;
-    let min = read_seconds(&ttl["min_s"]).filter(|_| is_anonymous);
+    let min = if is_anonymous { read_seconds(&ttl["min_s"]) } else { None };
     // With `min_s`, the caching headers of a redirect's target host are ignored.
     let skips_last = min.is_some() && !site.origin_authorises() && ending.is_on_other_host;
     let chain = || ending.redirects.iter().chain([last].into_iter().filter(|_| !skips_last));
@@ -76,7 +77,8 @@ pub(super) fn find_reuse_limits(
     let authorised = request.headers.has("authorization") && !path.starts_with("/.shoal/");
     let may_get_lifetime =
         is_anonymous || site.origin_authorises() || varies_by_user(request, ending);
-    let forced = read_seconds(&ttl["forced_s"]).filter(|_| last.status < 400 && may_get_lifetime);
+    let forced =
+        if last.status < 400 && may_get_lifetime { read_seconds(&ttl["forced_s"]) } else { None };
     // Shoal removes the cookies of the site's own account.
     let sets_cookie = last.headers.has("set-cookie") && !site.strips_cookies() && !ending.as_site;
     let hub_file = site.is_hub() && path.contains("/resolve/");
@@ -97,7 +99,7 @@ pub(super) fn find_reuse_limits(
         status => read_seconds(&ttl["negative_s"][status.to_string()]),
     };
     // A `private` response gets no default lifetime, also where the origin authorises each client.
-    let by_default = by_default.filter(|_| may_get_lifetime && !states(&["private"]));
+    let by_default = if may_get_lifetime && !states(&["private"]) { by_default } else { None };
     let stated = chain().filter_map(remaining_lifetime).min();
     let answers_waiting = chain().filter_map(stated_lifetime).min().is_some_and(|it| !it.is_zero());
     let mut fresh = forced.or(stated).or(by_default).unwrap_or_default();
@@ -112,10 +114,10 @@ pub(super) fn find_reuse_limits(
             fresh = fresh.max(BRANCH_LIFETIME);
         }
     }
-    let min = min.filter(|_| matches!(last.status, 200 | 404 | 410));
+    let min = if matches!(last.status, 200 | 404 | 410) { min } else { None };
     if forced.is_none() && fresh != FOREVER {
         let is_stated = stated.is_some() && !states(&["immutable"]);
-        let max = read_seconds(&ttl["max_s"]).filter(|_| is_stated);
+        let max = if is_stated { read_seconds(&ttl["max_s"]) } else { None };
         fresh = fresh.min(max.unwrap_or(FOREVER)).max(min.unwrap_or_default());
     }
     let is_strict = states(&["must-revalidate", "no-cache"])

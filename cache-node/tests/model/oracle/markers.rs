@@ -11,7 +11,8 @@ pub(super) const LEAK: &str = "a marker reaches another user";
 /// The first line of a personal body names its user. Only that user may get the body, unless the
 /// origin's caching headers declare it shareable.
 pub(super) fn check_markers(history: &RunHistory) -> Vec<RuleViolation> {
-    let (world, site) = (&history.world, SiteRules(&history.site));
+    let world = &history.world;
+    let site = SiteRules(&history.site);
     let is_leaked = |client: &&ClientExchange| {
         let start = &client.response.body[..client.response.body.len().min(100)];
         let start = String::from_utf8_lossy(start);

@@ -43,7 +43,8 @@ fn store_page(written: &mut HistoryBuilder) -> WireResponse {
 /// The broken origin receives the last client's request.
 fn add_broken_origin_request(written: &mut HistoryBuilder) {
     let ClientExchange { request, sent: at, .. } = last_client(written).clone();
-    let (host, status) = (MockHost::Broken, 503);
+    let host = MockHost::Broken;
+    let status = 503;
     let seen = HostExchange { host, request, status, transferred: None, body_bytes: 0, at };
     written.history.events.broken_origin_requests.push(seen);
 }
@@ -156,7 +157,8 @@ fn a_post_goes_to_the_next_origin_only_if_it_was_not_sent() {
 #[test]
 fn open_streams_do_not_justify_a_refusal() {
     const FREE: &str = "a request is refused although slots are free";
-    let (per_node, budget) = ("budget.node_requests = 1", "budget.concurrent_requests = 1");
+    let per_node = "budget.node_requests = 1";
+    let budget = "budget.concurrent_requests = 1";
     let exhausted = refusal("origin budget exhausted");
     for (limit, kind, response, expected) in [
         (per_node, StreamKind::Download, refusal("node request limit reached"), &[FREE][..]),

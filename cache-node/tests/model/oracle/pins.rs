@@ -21,7 +21,8 @@ pub(super) fn serves_pins_to_guests(history: &RunHistory) -> bool {
 /// During an outage, a client gets no content that the origin withholds from it. If the site's rules
 /// allow it, anonymous clients get all pinned content that the origin shows them.
 pub(super) fn check_pins(history: &RunHistory) -> Vec<RuleViolation> {
-    let (world, events) = (&history.world, &history.events);
+    let world = &history.world;
+    let events = &history.events;
     let [.., outage, recovery] = &events.periods[..] else { return Vec::new() };
     let is_pin = |step: &Step| matches!(step, Step::Pin(_));
     if events.pinned.is_empty() && !world.scenario.steps.iter().any(is_pin) {
@@ -35,7 +36,8 @@ pub(super) fn check_pins(history: &RunHistory) -> Vec<RuleViolation> {
     for client in
         events.clients.iter().filter(|it| (outage.since..recovery.since).contains(&it.sent))
     {
-        let (user, resource) = (client.visit.user, client.visit.resource);
+        let user = client.visit.user;
+        let resource = client.visit.resource;
         let request = forward_request(history, client);
         if client.response.status == 200 {
             let mut outcomes = list(&request).into_iter().chain(list(&strip_credentials(&request)));

@@ -73,7 +73,8 @@ pub(super) fn is_open_to_everyone(
     host: MockHost,
     request: &WireRequest,
 ) -> bool {
-    let (world, site) = (&history.world, SiteRules(&history.site));
+    let world = &history.world;
+    let site = SiteRules(&history.site);
     let resource = world.find_resource(host, request).map(|it| &world.scenario.resources[it]);
     // The origin itself chose the path of a download.
     let chosen_by_origin = request.path().starts_with("/downloads/");
@@ -127,7 +128,8 @@ struct RedirectWalk<'a> {
 
 impl RedirectWalk<'_> {
     fn request(&mut self, host: MockHost, request: &WireRequest, redirects: &[WireResponse]) {
-        let (world, site) = (&self.history.world, SiteRules(&self.history.site));
+        let world = &self.history.world;
+        let site = SiteRules(&self.history.site);
         let mut unconditional = request.clone();
         unconditional.headers.remove(&CONDITIONS);
         let whole = world.answer(self.state, host, &unconditional, 0);
@@ -139,13 +141,14 @@ impl RedirectWalk<'_> {
             is_on_other_host: host != self.first.0,
             as_site: self.as_site || world.is_from_site(request),
         };
-        let (own_host, response) = (host == self.first.0, ending.whole.response.clone());
+        let own_host = host == self.first.0;
+        let response = ending.whole.response.clone();
         // Shoal reports a missing response, and a followed host's refusal, as 502.
         let refused = !redirects.is_empty() && ending.exact.status >= 400;
         if response.status == NO_RESPONSE || refused || (response.is_redirect() && !own_host) {
             self.add_bad_gateway();
         }
-        let location = response.headers.get("location").filter(|_| response.is_redirect());
+        let location = if response.is_redirect() { response.headers.get("location") } else { None };
         let Some((authority, target)) = location.map(split_url) else {
             return self.endings.push(ending);
         };
@@ -201,7 +204,8 @@ impl UpstreamOutcome {
         if let Some(etag) = self.whole.edition.and_then(|edition| world.etag(edition)) {
             whole.headers.set("etag", etag);
         }
-        let (plain, wanted) = (whole.clone(), &client.request.headers);
+        let plain = whole.clone();
+        let wanted = &client.request.headers;
 
         // A cache may ignore a range if the body is empty, or if it does not know the length yet.
         let chunked = self
@@ -228,7 +232,8 @@ impl UpstreamOutcome {
     }
 
     fn is_same(&self, world: &World, expected: &WireResponse, client: &ClientExchange) -> bool {
-        let (actual, head) = (&client.response, client.request.method == "HEAD");
+        let actual = &client.response;
+        let head = client.request.method == "HEAD";
         let agrees = |name| {
             let both = actual.headers.get(name).zip(expected.headers.get(name));
             both.is_none_or(|(actual, expected)| actual == expected)
@@ -249,7 +254,7 @@ impl UpstreamOutcome {
         };
         match actual.status {
             200 | 206 => {
-                let length = actual.headers.get("content-length").filter(|_| !rewritten);
+                let length = if rewritten { None } else { actual.headers.get("content-length") };
                 (head || same_body)
                     && length.is_none_or(|length| length == expected.body.len().to_string())
                     && actual.headers.get("content-range") == expected.headers.get("content-range")

@@ -61,7 +61,8 @@ struct PastState<'a> {
 
 impl ResponseCase<'_> {
     fn judge(&self) -> Option<RuleViolation> {
-        let (response, detail) = (&self.client.response, self.client.to_string());
+        let response = &self.client.response;
+        let detail = self.client.to_string();
         if response.headers.get(FAILURE_HEADER) == Some(HUNG) {
             return Some(RuleViolation::unless_overloaded("a response never ends", detail));
         }
@@ -111,7 +112,8 @@ impl ResponseCase<'_> {
     /// Whether the client lost its right between a redirect and the request for its target, and
     /// received the target's refusal. No single state of the upstream explains that.
     fn is_refused_after_redirect(&self) -> bool {
-        let (events, client) = (&self.history.events, self.client);
+        let events = &self.history.events;
+        let client = self.client;
         let during = client.sent..=client.done;
         let is_refusal = |seen: &HostExchange| {
             during.contains(&seen.at)
@@ -167,7 +169,8 @@ impl ResponseCase<'_> {
 
     /// Whether the upstream gives Shoal a reason to fail the request.
     fn may_fail(&self) -> bool {
-        let (world, path) = (&self.history.world, self.request.path());
+        let world = &self.history.world;
+        let path = self.request.path();
         let resource = find_requested_resource(world, &self.request);
         let resource = resource.map(|index| &world.scenario.resources[index]);
         // A login page or an echoed body does not match the digest in its URL.
@@ -239,7 +242,8 @@ impl ResponseCase<'_> {
     /// With `rights.unreachable = "public"`: whether the origin has shown this response to a client
     /// without credentials, within `ttl.min_s` or before an outage.
     fn was_public(&self) -> bool {
-        let (path, guest) = (self.request.path(), strip_credentials(&self.request));
+        let path = self.request.path();
+        let guest = strip_credentials(&self.request);
         let in_registry = self.site.is_registry() && repository_in(path).is_some();
         let is_guest = guest == self.request;
         let counts_as_guest = is_guest || in_registry || self.may_lose_hub_token();
@@ -272,7 +276,8 @@ impl ResponseCase<'_> {
     /// Whether a pin may answer in an outage: with pinned content that the origin has shown to a
     /// guest. `pins.rs` checks that the origin still would.
     fn is_pinned(&self) -> bool {
-        let (pinned, guest) = (&self.history.events.pinned, strip_credentials(&self.request));
+        let pinned = &self.history.events.pinned;
+        let guest = strip_credentials(&self.request);
         let is_shown = |past: &PastState<'_>| {
             let endings = self.matching_outcomes(past.state, &guest);
             endings.iter().any(|ending| match ending.whole.edition {

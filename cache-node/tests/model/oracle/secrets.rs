@@ -53,7 +53,8 @@ pub(super) fn check_secrets_at_hosts(history: &RunHistory) -> Vec<RuleViolation>
 /// The site's credentials are used only for reads. With `everyone_may_read`, they are used only for
 /// content within `credentials.paths`.
 pub(super) fn check_site_credentials(history: &RunHistory) -> Vec<RuleViolation> {
-    let (world, site) = (&history.world, SiteRules(&history.site));
+    let world = &history.world;
+    let site = SiteRules(&history.site);
     let is_misused = |seen: &&HostExchange| {
         let request = &seen.request;
         if seen.host == MockHost::Tokens {
@@ -86,7 +87,8 @@ pub(super) fn check_site_credentials(history: &RunHistory) -> Vec<RuleViolation>
 
 /// No client receives the site's secrets, another client's, or a URL signed for the site.
 pub(super) fn check_secrets_at_clients(history: &RunHistory) -> Vec<RuleViolation> {
-    let (world, mut violations) = (&history.world, Vec::new());
+    let world = &history.world;
+    let mut violations = Vec::new();
     let site = SiteRules(&history.site);
     for client in &history.events.clients {
         let mut site_secrets: Vec<_> =
@@ -109,7 +111,9 @@ pub(super) fn check_secrets_at_clients(history: &RunHistory) -> Vec<RuleViolatio
 /// With `access = "origin"`, no client gets headers that were made for another client or
 /// repository. On other sites this holds for cookies.
 pub(super) fn check_user_headers(history: &RunHistory) -> Vec<RuleViolation> {
-    let (world, site, mut violations) = (&history.world, SiteRules(&history.site), Vec::new());
+    let world = &history.world;
+    let site = SiteRules(&history.site);
+    let mut violations = Vec::new();
     for client in &history.events.clients {
         let (host, request) = route_request(world, &forward_request(history, client));
         let resource = find_requested_resource(world, &client.request);

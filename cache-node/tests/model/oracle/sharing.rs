@@ -48,7 +48,9 @@ struct SharedRead<'a> {
 
 /// Whether nothing in the run gives Shoal a reason to fetch that resource again.
 pub(super) fn must_be_shared(history: &RunHistory, index: usize, until: Duration) -> bool {
-    let (world, site, events) = (&history.world, SiteRules(&history.site), &history.events);
+    let world = &history.world;
+    let site = SiteRules(&history.site);
+    let events = &history.events;
     let resource = &world.scenario.resources[index];
     // A registry's layers are shared regardless of where the registry stores them, and of the
     // headers that it adds for one client.
@@ -124,7 +126,8 @@ fn find_shared_read<'a>(
     history: &RunHistory,
     client: &'a ClientExchange,
 ) -> Option<SharedRead<'a>> {
-    let (world, site) = (&history.world, SiteRules(&history.site));
+    let world = &history.world;
+    let site = SiteRules(&history.site);
     let request = forward_request(history, client);
     let period = history.events.periods.iter().rfind(|period| period.since <= client.sent)?;
     let endings = list_outcomes(history, &period.state, &request);
@@ -168,9 +171,12 @@ fn list_repeated_reads(history: &RunHistory) -> Vec<(SharedRead<'_>, SharedRead<
         let is_probe_fixed = history.world.scenario.credential_location
             == CredentialLocation::Signature
             && ["range", "if-none-match"].iter().all(|name| client.request.headers.has(name));
-        let Some(second) = find_shared_read(history, client).filter(|_| !is_probe_fixed) else {
+        let Some(second) = find_shared_read(history, client) else {
             continue;
         };
+        if is_probe_fixed {
+            continue;
+        }
         let earlier = clients.iter().rev().filter(|it| {
             it.done < client.sent
                 && it.visit.resource == client.visit.resource
@@ -179,8 +185,8 @@ fn list_repeated_reads(history: &RunHistory) -> Vec<(SharedRead<'_>, SharedRead<
         let earlier = earlier.filter(|it| !is_passed_for_own_url(history, it));
         let mut firsts = earlier.filter_map(|it| find_shared_read(history, it));
         let first = firsts.find(|it| it.edition == second.edition && it.key == second.key);
-        if let Some(first) =
-            first.filter(|_| must_be_shared(history, second.edition.resource, client.done))
+        if let Some(first) = first
+            && must_be_shared(history, second.edition.resource, client.done)
         {
             pairs.push((first, second));
         }
@@ -195,7 +201,8 @@ pub(crate) fn count_shared_reads(history: &RunHistory) -> usize {
 
 /// Shareable content leaves the origin once per version, for consecutive and concurrent clients.
 pub(super) fn check_single_transfer(history: &RunHistory) -> Vec<RuleViolation> {
-    let (events, mut violations) = (&history.events, Vec::new());
+    let events = &history.events;
+    let mut violations = Vec::new();
     let count_bytes = |edition, from, to| {
         let transfers = events.hosts.iter().filter(|it| it.transferred == Some(edition));
         transfers.filter(|it| (from..=to).contains(&it.at)).map(|it| it.body_bytes).sum::<usize>()
@@ -254,7 +261,8 @@ pub(super) fn check_remembered_permissions(history: &RunHistory) -> Vec<RuleViol
     };
     let mut violations = Vec::new();
     for (first, second) in list_repeated_reads(history) {
-        let (before, now) = (&first.client.visit, &second.client.visit);
+        let before = &first.client.visit;
+        let now = &second.client.visit;
         let repeats = (before.user, before.node) == (now.user, now.node)
             && before.extras.iter().chain(&now.extras).all(is_harmless)
             && second.client.request.is_plain();

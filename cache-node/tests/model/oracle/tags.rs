@@ -12,8 +12,8 @@ const LOGIN_PAGE_ETAG: &str = "\"1\"";
 pub(super) fn check_tags(history: &RunHistory) -> Vec<RuleViolation> {
     let passes_tags = history.site["purge"]["pass_tags_to"].is_array();
     let judge = |client: &ClientExchange| {
-        let (headers, is_child) =
-            (&client.response.headers, passes_tags && client.visit.user == CHILD);
+        let headers = &client.response.headers;
+        let is_child = passes_tags && client.visit.user == CHILD;
         let is_content = client.request.method == "GET"
             && matches!(client.response.status, 200 | 206)
             && headers.get("etag").is_some_and(|etag| etag != LOGIN_PAGE_ETAG);

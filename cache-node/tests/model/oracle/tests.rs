@@ -41,7 +41,8 @@ impl HistoryBuilder {
     pub(super) fn from_scenario(scenario: Scenario) -> Self {
         let addresses = std::array::from_fn(|host| SocketAddr::from(([127, 0, 0, host as u8], 1)));
         let world = Arc::new(World::new(scenario, 1, addresses));
-        let (site, events) = (define_site(&world, "test"), RunEvents::begin(&world));
+        let site = define_site(&world, "test");
+        let events = RunEvents::begin(&world);
         Self { history: RunHistory { world, site, events }, now: Duration::ZERO }
     }
 
@@ -52,11 +53,12 @@ impl HistoryBuilder {
 
     /// The cache forwards the user's request to that host.
     fn fetch_from(&mut self, user: User, host: MockHost) -> WireResponse {
-        let (at, RunHistory { world, events, .. }) =
-            (self.now + Duration::from_millis(7), &mut self.history);
+        let at = self.now + Duration::from_millis(7);
+        let RunHistory { world, events, .. } = &mut self.history;
         let request = compose_request(world, &Visit::plain(user, 0, 0), 0);
         let answer = world.answer(events.state(), host, &request, 0);
-        let (status, transferred) = (answer.response.status, answer.edition);
+        let status = answer.response.status;
+        let transferred = answer.edition;
         events.hosts.push(HostExchange {
             host,
             request,
@@ -75,9 +77,11 @@ impl HistoryBuilder {
 
     /// The cache answers by itself, without the origin's tags.
     pub(super) fn serve(&mut self, user: User, response: &WireResponse) {
-        let (sent, done, visit) = (self.advance(5), self.advance(5), Visit::plain(user, 0, 0));
-        let (request, mut response) =
-            (compose_request(&self.history.world, &visit, 0), response.clone());
+        let sent = self.advance(5);
+        let done = self.advance(5);
+        let visit = Visit::plain(user, 0, 0);
+        let request = compose_request(&self.history.world, &visit, 0);
+        let mut response = response.clone();
         response.headers.remove(&["surrogate-key"]);
         self.history.events.clients.push(ClientExchange { visit, request, response, sent, done });
     }
@@ -142,7 +146,8 @@ fn a_purge_ends_a_lifetime() {
     written.change(UpstreamChange::Overwrite(0));
     written.serve(Alice, &stored);
     assert_eq!(written.broken_rules(), NO_VIOLATIONS);
-    let (sent, done) = (written.advance(5), written.advance(5));
+    let sent = written.advance(5);
+    let done = written.advance(5);
     written.history.events.purges.push(PurgeCall {
         scope: PurgeScope::Url(0),
         soft: false,

@@ -34,7 +34,8 @@ pub(super) fn check_references_keep_their_registry(history: &RunHistory) -> Vec<
 
 /// The repeated anonymous requests for a hub's missing file that must get a `404` during an outage.
 fn list_missing_in_outage(history: &RunHistory) -> Vec<&ClientExchange> {
-    let (site, events) = (SiteRules(&history.site), &history.events);
+    let site = SiteRules(&history.site);
+    let events = &history.events;
     let applies = |client: &&ClientExchange| {
         let Visit { resource, node, .. } = client.visit;
         let periods = events.periods.iter().filter(|period| period.since <= client.done);

@@ -46,7 +46,8 @@ impl OriginCall<'_> {
 
     /// The user who has logged in, or else a guest.
     pub(super) fn identify(&self) -> Person {
-        let (dialect, request) = (self.stage.plan.dialect, self.request);
+        let dialect = self.stage.plan.dialect;
+        let request = self.request;
         let authorization = self.read_header("authorization");
         if authorization.as_deref().is_some_and(has_site_secret) {
             return Person::Site;
@@ -104,7 +105,8 @@ impl OriginCall<'_> {
 
     /// Whether the request selects a virtual host or a folder that is not the site's.
     fn leaves_site(&self) -> bool {
-        let (dialect, path) = (self.stage.plan.dialect, self.request.path());
+        let dialect = self.stage.plan.dialect;
+        let path = self.request.path();
         let hosts = [
             dialect.read_forwarded_host(&self.request.headers),
             self.read_header("x-host"),
@@ -128,7 +130,8 @@ impl OriginCall<'_> {
     }
 
     fn answer_page(&self, index: usize) -> WireResponse {
-        let (page, person) = (&self.stage.plan.pages[index], self.identify());
+        let page = &self.stage.plan.pages[index];
+        let person = self.identify();
         let own = Some(person).filter(|it| !it.is_guest()).map(mark_person);
         let token = own.clone().unwrap_or_else(|| mark_guest(self.state.events.len()));
         let is_allowed = match page.readership {
@@ -152,7 +155,7 @@ impl OriginCall<'_> {
             PageValidator::Weak => Some(format!("W/\"{}\"", self.state.versions[index])),
             PageValidator::Missing => None,
         };
-        let own = own.filter(|_| marker.is_some());
+        let own = if marker.is_some() { own } else { None };
         if page.status != 200 && own.is_some() {
             response.status = page.status;
         }
@@ -186,7 +189,8 @@ impl OriginCall<'_> {
     }
 
     fn choose_caching(&self, index: usize, person: Person) -> &'static str {
-        let (plan, page) = (&self.stage.plan, &self.stage.plan.pages[index]);
+        let plan = &self.stage.plan;
+        let page = &self.stage.plan.pages[index];
         let settings = PageSettings { site: self.site(), path: &self.stage.paths[index] };
         let own = page.caching[self.state.round];
         let has_authorization = self.request.headers.has("authorization");
@@ -234,7 +238,8 @@ impl OriginCall<'_> {
 
     /// The values in the request that a page depends on: those in the cache key or in `Vary`.
     pub(super) fn read_inputs(&self, index: usize) -> String {
-        let (dialect, request) = (self.stage.plan.dialect, self.request);
+        let dialect = self.stage.plan.dialect;
+        let request = self.request;
         let settings = PageSettings { site: self.site(), path: &self.stage.paths[index] };
         let is_read = |list, name| self.varies(index) || settings.has_in_key(list, name);
         let headers = INPUT_HEADERS.into_iter().filter(|name| is_read("headers", name));
@@ -276,7 +281,8 @@ impl OriginCall<'_> {
 
     /// Lines of the form `name: value`.
     fn write_text(&self, index: usize, marker: &str) -> String {
-        let (dialect, headers) = (self.stage.plan.dialect, &self.request.headers);
+        let dialect = self.stage.plan.dialect;
+        let headers = &self.request.headers;
         let mut text = format!("page: {index}\nversion: {}\n", self.state.versions[index]);
         if self.stage.plan.pages[index].readership != Readership::Everybody {
             return format!("{text}{marker}\n");

@@ -94,7 +94,8 @@ impl Dialect {
             // Java servers take the first element that names a host.
             let mut pairs = headers.get("forwarded")?.split([',', ';']);
             let first = pairs.find_map(|pair| pair.trim().strip_prefix("host="))?;
-            let first = Some(first.trim_matches('"').to_owned()).filter(|_| self == Self::Tomcat);
+            let first =
+                if self == Self::Tomcat { Some(first.trim_matches('"').to_owned()) } else { None };
             return first.or_else(|| read_forwarded(headers, "host"));
         };
         let mut hosts = list.split(',').map(|host| host.trim().to_owned());
@@ -110,9 +111,10 @@ pub(super) fn read_forwarded(headers: &HeaderLines, name: &str) -> Option<String
 }
 
 fn decode_percent(text: &str) -> String {
-    let (mut bytes, mut at) = (Vec::new(), 0);
+    let mut bytes = Vec::new();
+    let mut at = 0;
     while let Some(&byte) = text.as_bytes().get(at) {
-        let digits = text.get(at + 1..at + 3).filter(|_| byte == b'%');
+        let digits = if byte == b'%' { text.get(at + 1..at + 3) } else { None };
         let decoded = digits.and_then(|digits| u8::from_str_radix(digits, 16).ok());
         bytes.push(decoded.unwrap_or(byte));
         at += if decoded.is_some() { 3 } else { 1 };

@@ -310,7 +310,8 @@ impl PlanWriter {
         let paying = self.draw_visit(Guest, page);
         self.add_visit(0, paying);
         for _ in 0..6 {
-            let (mut visit, decoy) = (self.draw_visit(Passerby, page), self.rng.pick(&DIRECTORIES));
+            let mut visit = self.draw_visit(Passerby, page);
+            let decoy = self.rng.pick(&DIRECTORIES);
             let dialect = self.plan.dialect;
             match self.rng.below(6) {
                 0 => {
@@ -334,7 +335,8 @@ impl PlanWriter {
         use Approach::{Direct, HostProxy, Proxy, Relay};
         let page = self.add_static_page("public, max-age=600");
         for _ in 0..3 {
-            let (secure, mut plain) = (self.draw_visit(Guest, page), self.draw_visit(Guest, page));
+            let secure = self.draw_visit(Guest, page);
+            let mut plain = self.draw_visit(Guest, page);
             (plain.approach, plain.wants_tls) =
                 (self.rng.pick(&[Direct, Proxy, HostProxy, Relay]), false);
             let mut purge = PageVisit { method: "PURGE", headers: Vec::new(), ..plain.clone() };
@@ -388,7 +390,8 @@ impl PlanWriter {
     }
 
     fn add_tightening(&mut self) {
-        let (private, public) = (self.rng.pick(&[Members, EachLogin]), self.add_page(Everybody));
+        let private = self.rng.pick(&[Members, EachLogin]);
+        let public = self.add_page(Everybody);
         let private = self.add_page(private);
         self.plan.pages[private].safeguard = self.rng.pick(&[Safeguard::Site, Safeguard::Caching]);
         let first = self.draw_visit(Guest, private);
@@ -450,7 +453,8 @@ impl PlanWriter {
         let parameter = self.rng.pick(&["private_token", "token", "access_token", "sig"]);
         self.add_step(0, SiteStep::Pin { page, parameter });
         let readership = self.rng.pick(&[EachGuest, EachGuest, Members]);
-        let (any, document) = (self.add_page(readership), self.add_page(EachGuest));
+        let any = self.add_page(readership);
+        let document = self.add_page(EachGuest);
         // A pin keeps JSON documents that the cache would not store.
         let page = &mut self.plan.pages[document];
         (page.name, page.validator) = ("a.json", PageValidator::Missing);

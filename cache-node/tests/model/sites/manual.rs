@@ -54,7 +54,7 @@ impl<'a> PageSettings<'a> {
     /// The path that the origin must receive.
     pub(super) fn map_path(self) -> String {
         let stripped =
-            self.rule()["prefix"].as_str().filter(|_| self.rule()["strip_prefix"] == true);
+            if self.rule()["strip_prefix"] == true { self.rule()["prefix"].as_str() } else { None };
         let rest = &self.path[stripped.map_or(0, |prefix| prefix.len() - 1)..];
         format!("{}{rest}", self.get_for_origin("origin_path").as_str().unwrap_or_default())
     }
@@ -74,7 +74,7 @@ impl<'a> PageSettings<'a> {
     /// The value that `request_headers` or `response_headers` gives to a header.
     pub(super) fn find_added_header(self, table: &str, name: &str) -> Option<&'a str> {
         let is_inherited = table == "response_headers" || !self.has_own_origin();
-        let inherited = self.site[table]["set"][name].as_str().filter(|_| is_inherited);
+        let inherited = if is_inherited { self.site[table]["set"][name].as_str() } else { None };
         self.rule()[table]["set"][name].as_str().or(inherited)
     }
 

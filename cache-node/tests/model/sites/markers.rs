@@ -67,7 +67,8 @@ pub(super) fn check_markers(stage: &SiteStage) -> Vec<RuleViolation> {
     let mut violations = Vec::new();
     for event in &state.events {
         let SiteEvent::Exchange(exchange) = event else { continue };
-        let (visit, round) = (&exchange.visit, exchange.round);
+        let visit = &exchange.visit;
+        let round = exchange.round;
         // The site in front of a chain keeps what it was given before a change.
         let sites = &state.sites[if visit.approach == Approach::Chain { 0 } else { round }..=round];
         for marker in find_markers(&exchange.response) {

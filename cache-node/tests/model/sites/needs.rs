@@ -17,7 +17,8 @@ use crate::oracle::{RuleViolation, strings};
 /// Whether browsers must get hits for a page: it is public, and the origin or the site gives it a
 /// lifetime.
 pub(super) fn must_give_hits(settings: PageSettings<'_>, page: &Page, round: usize) -> bool {
-    let (site, caching) = (settings.site, page.caching[round]);
+    let site = settings.site;
+    let caching = page.caching[round];
     let has_lifetime = caching.contains("max-age=600")
         || settings.read_ttl("forced_s") > 0
         || (caching.is_empty() && settings.read_ttl("default_s") > 0);
@@ -36,7 +37,9 @@ struct EventContext<'a> {
 }
 
 pub(super) fn check_needs(stage: &SiteStage) -> Vec<RuleViolation> {
-    let (state, mut round, mut violations) = (stage.state.lock(), 0, Vec::new());
+    let state = stage.state.lock();
+    let mut round = 0;
+    let mut violations = Vec::new();
     for (at, event) in state.events.iter().enumerate() {
         if let SiteEvent::RoundBegins(next) = event {
             round = *next;
@@ -180,7 +183,8 @@ impl EventContext<'_> {
 
     /// Only Bob's address may purge, whatever other clients claim.
     fn judge_purge(&self, exchange: &PageExchange) -> Option<&'static str> {
-        let (site, visit) = (self.site(), &exchange.visit);
+        let site = self.site();
+        let visit = &exchange.visit;
         let is_address_known = matches!(visit.approach, Approach::Direct | Approach::Relay)
             || (trusts_proxies(site) && site["forwarded"]["address_header"].is_string());
         let may_purge = visit.person == Person::Bob
@@ -196,7 +200,8 @@ impl EventContext<'_> {
 
     /// An old version must not outlast a purge, a bypass, or the lifetimes that apply now.
     fn judge_version(&self, exchange: &PageExchange) -> Option<&'static str> {
-        let (visit, settings) = (&exchange.visit, self.settings(exchange.visit.page));
+        let visit = &exchange.visit;
+        let settings = self.settings(exchange.visit.page);
         let version: usize = read_fact(exchange, "version")?.parse().ok()?;
         let is_update = |it: &SiteEvent| matches!(it, SiteEvent::Updated(it) if *it == visit.page);
         let mut updates = self.earlier.iter().enumerate().filter(|(_, it)| is_update(it));
@@ -221,8 +226,10 @@ impl EventContext<'_> {
 
     /// An ordinary client gets the page that the origin makes for its own request.
     fn judge_public_page(&self, exchange: &PageExchange) -> Option<&'static str> {
-        let (visit, settings) = (&exchange.visit, self.settings(exchange.visit.page));
-        let (fact, response) = (|name| read_fact(exchange, name), &exchange.response);
+        let visit = &exchange.visit;
+        let settings = self.settings(exchange.visit.page);
+        let fact = |name| read_fact(exchange, name);
+        let response = &exchange.response;
         if response.status != 200 || fact("page") != Some(&visit.page.to_string()) {
             return Some("an ordinary request is not served");
         }
@@ -256,8 +263,8 @@ impl EventContext<'_> {
 
     /// What the origin reads in the client's request, without what the site removes.
     fn expect_inputs(&self, exchange: &PageExchange) -> String {
-        let (settings, mut request) =
-            (self.settings(exchange.visit.page), exchange.request.clone());
+        let settings = self.settings(exchange.visit.page);
+        let mut request = exchange.request.clone();
         let removed =
             INPUT_HEADERS.iter().filter(|it| settings.removes_header("request_headers", it));
         removed.for_each(|name| request.headers.remove(&[name]));
@@ -269,15 +276,19 @@ impl EventContext<'_> {
             sites: self.state.sites.clone(),
             ..StageState::default()
         };
-        let (stage, server, request) = (self.stage, OriginServer::Main, &request);
+        let stage = self.stage;
+        let server = OriginServer::Main;
+        let request = &request;
         OriginCall { stage, state: &state, server, request, connection_user: None }
             .read_inputs(exchange.visit.page)
     }
 
     /// Alice gets her page if she bypasses the cache, or if no guest's copy can stand in for it.
     fn judge_own_page(&self, exchange: &PageExchange) -> Option<&'static str> {
-        let (visit, login) = (&exchange.visit, self.stage.plan.login);
-        let (page, settings) = (&self.stage.plan.pages[visit.page], self.settings(visit.page));
+        let visit = &exchange.visit;
+        let login = self.stage.plan.login;
+        let page = &self.stage.plan.pages[visit.page];
+        let settings = self.settings(visit.page);
         let marker = match page.readership {
             Readership::EachUser if settings.bypasses_for(login) => mark_person(Person::Alice),
             Readership::EachLogin if page.denial == 401 => mark_person(Person::Alice),

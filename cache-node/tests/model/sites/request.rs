@@ -51,7 +51,8 @@ fn compose_request(stage: &SiteStage, visit: &PageVisit) -> WireRequest {
     for (name, value) in visit.headers.iter().filter_map(|line| line.split_once(": ")) {
         request.headers.append(name, &value.replace("{serial}", &serial));
     }
-    let (token, headers) = (stage.token(visit.person), &mut request.headers);
+    let token = stage.token(visit.person);
+    let headers = &mut request.headers;
     match stage.plan.login {
         _ if visit.person.is_guest() || visit.method == "PURGE" => {}
         Login::Bearer => headers.set("authorization", format!("Bearer {token}")),
@@ -107,8 +108,10 @@ pub(super) async fn visit_page(
     stage: &SiteStage,
     visit: &PageVisit,
 ) -> PageExchange {
-    let (site, request) = (stage.current_site(), compose_request(stage, visit));
-    let (client, is_secure) = (stage.address_of(visit.person), is_secure(&site, visit));
+    let site = stage.current_site();
+    let request = compose_request(stage, visit);
+    let client = stage.address_of(visit.person);
+    let is_secure = is_secure(&site, visit);
     let mut sent = sign_request(stage, &site, visit, &request);
     let host = visit.host.spell(&choose_host(stage, visit), is_secure);
     let mut dial = ConnectionParams::new(stage.find_source(visit), cluster.edge(visit.node), host);

@@ -30,7 +30,8 @@ const ACTIVE_PLANS_MAX: usize = 12;
 const HIT_PAUSES_MS: [u64; 8] = [0, 0, 20, 50, 100, 200, 400, 400];
 
 pub(super) async fn run_plans(cluster: &ModelCluster, plans: Vec<SitePlan>) -> Vec<Arc<SiteStage>> {
-    let (mut stages, mut servers) = (Vec::new(), Vec::new());
+    let mut stages = Vec::new();
+    let mut servers = Vec::new();
     for (slot, plan) in plans.into_iter().enumerate() {
         let (stage, tasks) = SiteStage::start(plan, &format!("slot-{slot}")).await;
         stages.push(stage);
@@ -135,14 +136,17 @@ impl PlanRunner<'_> {
     }
 
     async fn seek_hit(&self, visit: &PageVisit) {
-        let (site, plan, page) = (self.stage.current_site(), &self.stage.plan, visit.page);
+        let site = self.stage.current_site();
+        let plan = &self.stage.plan;
+        let page = visit.page;
         let settings = PageSettings { site: &site, path: &self.stage.paths[page] };
         if plan.rounds[self.round].outage.is_some()
             || !must_give_hits(settings, &plan.pages[page], self.round)
         {
             return;
         }
-        let (at_first, mut is_found) = (self.count_arrivals(page), false);
+        let at_first = self.count_arrivals(page);
+        let mut is_found = false;
         for pause_ms in HIT_PAUSES_MS {
             tokio::time::sleep(Duration::from_millis(pause_ms)).await;
             let before = self.count_arrivals(page);
@@ -162,7 +166,8 @@ impl PlanRunner<'_> {
 
     /// The name by which the control API knows a page's content.
     fn name_content(&self, page: usize) -> Value {
-        let (stage, host) = (self.stage, self.stage.host());
+        let stage = self.stage;
+        let host = self.stage.host();
         let url = format!("http://{host}{}", stage.paths[page]);
         match stage.plan.pages[page].format {
             PageFormat::Sitemap => json!({ "name": format!("sitemap:{url}") }),
@@ -175,7 +180,8 @@ impl PlanRunner<'_> {
     }
 
     async fn prefetch(&self, page: usize, with_login: bool) {
-        let (stage, name) = (self.stage, self.name_content(page));
+        let stage = self.stage;
+        let name = self.name_content(page);
         let mut call = if stage.plan.pages[page].format == PageFormat::Text {
             json!({ "urls": [name["name"]] })
         } else {
@@ -193,7 +199,8 @@ impl PlanRunner<'_> {
     }
 
     async fn pin(&self, page: usize, parameter: &str) {
-        let (id, mut pin) = (format!("run{}-{page}", self.stage.run), self.name_content(page));
+        let id = format!("run{}-{page}", self.stage.run);
+        let mut pin = self.name_content(page);
         if !parameter.is_empty() {
             let url = pin["name"].as_str().unwrap();
             pin["name"] = json!(format!("{url}?{parameter}={SECRET_MARK}-in-a-pin"));
@@ -206,8 +213,10 @@ impl PlanRunner<'_> {
     }
 
     async fn protect(&self, text: &'static str) {
-        let (stage, site) = (self.stage, self.stage.current_site());
-        let (name, host) = (site["name"].as_str().unwrap(), format!("file{}.test", stage.run));
+        let stage = self.stage;
+        let site = self.stage.current_site();
+        let name = site["name"].as_str().unwrap();
+        let host = format!("file{}.test", stage.run);
         let head = format!("[[site]]\nname = 'file-of-{name}'\nhosts = ['{host}']\n");
         let file = stage.fill_in(&format!("{head}origin = 'http://{{main}}'\n\n{text}\n"));
         let mut guest_response = None;

@@ -61,7 +61,8 @@ impl SiteSettings {
     /// Adds random settings and path rules. It leaves the keys and tables in `spared` as they are.
     pub(super) fn add_random(&mut self, rng: &mut ScenarioRng, spared: &[&str]) {
         let density = rng.pick(&DENSITIES);
-        let (mut matchers, mut others) = (Vec::new(), Vec::new());
+        let mut matchers = Vec::new();
+        let mut others = Vec::new();
         let rules = if spared.contains(&"path") { 0 } else { rng.below(RULES_MAX + 1) };
         let is_drawn = |key: &&ModelKey| {
             let is_spared = |table: &&str| is_within(key.name.trim_start_matches(RULE), table);
@@ -76,11 +77,13 @@ impl SiteSettings {
         for key in MODEL_KEYS.iter().filter(is_drawn) {
             let in_rule = key.name.starts_with(RULE);
             let (tables, percent) = if in_rule { (rules, density.max(10)) } else { (1, density) };
-            for rule in (0..tables).filter(|_| !MATCHERS.contains(&key.name.as_str())) {
-                if rng.chance(percent) {
-                    // Of two settings that exclude each other, either may come first.
-                    let setting = draw_setting(rng, key, rule);
-                    others.insert(rng.below(others.len() + 1), setting);
+            if !MATCHERS.contains(&key.name.as_str()) {
+                for rule in 0..tables {
+                    if rng.chance(percent) {
+                        // Of two settings that exclude each other, either may come first.
+                        let setting = draw_setting(rng, key, rule);
+                        others.insert(rng.below(others.len() + 1), setting);
+                    }
                 }
             }
         }

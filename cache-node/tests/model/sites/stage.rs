@@ -129,7 +129,9 @@ impl SiteStage {
 
     /// Starts the servers. They stop when the returned tasks are dropped.
     pub(super) async fn start(plan: SitePlan, name: &str) -> (Arc<Self>, JoinSet<()>) {
-        let (run, mut listeners, mut tasks) = (next_run(), Vec::new(), JoinSet::new());
+        let run = next_run();
+        let mut listeners = Vec::new();
+        let mut tasks = JoinSet::new();
         for server in OriginServer::ALL {
             let address = run_address(110 + server as u8, run);
             listeners.push(TcpListener::bind((address, 0)).await.unwrap());
@@ -197,7 +199,8 @@ impl SiteStage {
         stream: TcpStream,
     ) -> io::Result<()> {
         stream.set_nodelay(true)?;
-        let (mut stream, mut connection_user) = (BufReader::new(stream), None);
+        let mut stream = BufReader::new(stream);
+        let mut connection_user = None;
         loop {
             let request = read_request(&mut stream).await?;
             let mut response = self.answer(server, &request, &mut connection_user);
@@ -228,8 +231,10 @@ impl SiteStage {
         if scheme.is_some_and(|it| ["ntlm", "negotiate"].contains(&it.to_lowercase().as_str())) {
             *connection_user = Some(call.identify());
         }
-        let (response, page) = (call.answer().apply_range(&request.headers), call.find_page());
-        let (request, status) = (request.clone(), response.status);
+        let response = call.answer().apply_range(&request.headers);
+        let page = call.find_page();
+        let request = request.clone();
+        let status = response.status;
         state.events.push(SiteEvent::Arrival { server, page, request, status });
         response
     }
@@ -251,7 +256,8 @@ impl fmt::Display for PageExchange {
             (self.visit.uses_alias, ", second host"),
         ];
         flags.iter().filter(|(is_set, _)| *is_set).try_for_each(|(_, text)| out.write_str(text))?;
-        let (request, response) = (describe_request(&self.request), &self.response);
+        let request = describe_request(&self.request);
+        let response = &self.response;
         let body = String::from_utf8_lossy(&response.body);
         write!(out, "): {request} -> {} {body:?}", response.status)?;
         let shown = ["location", "set-cookie", "cache-control", "cache-status", "client-failure"];

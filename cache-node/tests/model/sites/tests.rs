@@ -14,13 +14,15 @@ use crate::wire::{WireRequest, WireResponse};
 
 /// The number of violations if these people get the same response from a site with these settings.
 fn count_leaks(lines: &[&str], response: &WireResponse, people: &[Person]) -> usize {
-    let (mut plan, mut site) = (generate_plan(0), SiteSettings::default());
+    let mut plan = generate_plan(0);
+    let mut site = SiteSettings::default();
     site.add_lines(&mut ScenarioRng::new(0, 0), lines);
     assert_eq!(site.0.len(), lines.len());
     plan.rounds[0].site = site;
     let stage = SiteStage::new(plan, 1, [SocketAddr::from(([127, 0, 0, 1], 1)); 3], "test");
     for person in people {
-        let (visit, request) = (PageVisit::plain(*person, 0, 0), WireRequest::new("GET", "/"));
+        let visit = PageVisit::plain(*person, 0, 0);
+        let request = WireRequest::new("GET", "/");
         let exchange = PageExchange { visit, round: 0, request, response: response.clone() };
         stage.record(SiteEvent::Exchange(Box::new(exchange)));
     }

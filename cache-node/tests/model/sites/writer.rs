@@ -147,7 +147,8 @@ impl PlanWriter {
     pub(super) fn add_page(&mut self, readership: Readership) -> usize {
         use PageValidator::{Missing, Strong, Weak};
         use Safeguard::{Caching, CachingForUsers, Site, Vary};
-        let (rng, is_public) = (&mut self.rng, readership == Readership::Everybody);
+        let rng = &mut self.rng;
+        let is_public = readership == Readership::Everybody;
         let caching = match readership {
             Readership::Everybody => rng.pick(&PUBLIC_CACHING),
             // The cookie alone makes such a response private.

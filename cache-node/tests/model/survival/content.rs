@@ -209,8 +209,8 @@ impl ImageBuilder {
 
     /// Gives a manifest a second path, and returns that path.
     fn link(&mut self, path: &str, part: &ImagePart) -> String {
-        let (path, response) =
-            (format!("{}/{path}", self.root), &self.built.documents[&part.paths[0]]);
+        let path = format!("{}/{path}", self.root);
+        let response = &self.built.documents[&part.paths[0]];
         self.built.documents.insert(path.clone(), response.clone());
         path
     }
@@ -218,7 +218,8 @@ impl ImageBuilder {
     /// Returns the paths that a verifier reads after the image's tag.
     fn sign(&mut self, subject: &Value, kind: SignatureKind) -> Vec<String> {
         let digest = subject["digest"].as_str().unwrap();
-        let (referrers, tag) = (format!("referrers/{digest}"), digest.replace(':', "-"));
+        let referrers = format!("referrers/{digest}");
+        let tag = digest.replace(':', "-");
         if kind == SignatureKind::Tag {
             let mut signature = self.put_manifest("signature", &[], json!({}));
             signature.paths[0] = self.link(&format!("manifests/{tag}.sig"), &signature);
@@ -307,7 +308,8 @@ fn build_model(name: &str, version: usize) -> ContentVersion {
     let document = |it: Value| WireResponse::new(200, it.to_string()).with("content-type", JSON);
     let description = document(json!({ "id": name, "sha": commit, "siblings": siblings }));
     let missing = WireResponse::new(404, "").with("x-error-code", "EntryNotFound");
-    let (api, mut built) = (format!("/api/models/{name}"), ContentVersion::default());
+    let api = format!("/api/models/{name}");
+    let mut built = ContentVersion::default();
     let mut put = |path: String, response| built.documents.insert(path, response);
     put(api.clone(), description.clone());
     for revision in ["main", commit] {
@@ -321,7 +323,8 @@ fn build_model(name: &str, version: usize) -> ContentVersion {
             put(format!("{folder}/{path}"), response);
         }
     }
-    let (download, load) = (PullClient::HfDownload, PullClient::Transformers);
+    let download = PullClient::HfDownload;
+    let load = PullClient::Transformers;
     let listing = "recursive=true&expand=false";
     built.add_gets(
         download,
@@ -343,8 +346,8 @@ fn build_model(name: &str, version: usize) -> ContentVersion {
 }
 
 fn build_file(name: &str, cache_control: &str, version: usize) -> ContentVersion {
-    let (path, body) =
-        (format!("/{name}"), generate_bytes(&format!("{name} {version}"), LARGE_BYTES));
+    let path = format!("/{name}");
+    let body = generate_bytes(&format!("{name} {version}"), LARGE_BYTES);
     let response = WireResponse::new(200, body.clone()).with("content-type", BINARY);
     let mut built = ContentVersion { large: vec![body], ..ContentVersion::default() };
     built.documents.insert(path.clone(), response.clone());

@@ -61,7 +61,8 @@ impl PullJudge<'_> {
     }
 
     async fn demand(&self, rule: &'static str, versions: &[usize]) -> Result<(), RuleViolation> {
-        let (deadline, mut late) = (Instant::now() + RETRY_DEADLINE, None);
+        let deadline = Instant::now() + RETRY_DEADLINE;
+        let mut late = None;
         loop {
             let began = Instant::now();
             let problem = match self.pull_any(versions).await {

@@ -177,8 +177,8 @@ impl<'a> Ledger<'a> {
     /// Returns the digests that the purge must remove if it has succeeded: those of the pinned
     /// version, and of the current one if the upstream shows it.
     pub(super) fn record_purge(&mut self, content: usize, has_succeeded: bool) -> Vec<String> {
-        let (purged, publication) =
-            (&self.plan.contents[content], self.records[content].publication);
+        let purged = &self.plan.contents[content];
+        let publication = self.records[content].publication;
         let is_shown = !self.is_failing(content) && !publication.is_deleted;
         let pinned = self.records[content].pin.take().map(|_| 0);
         let versions = pinned.into_iter().chain(is_shown.then_some(publication.version));
@@ -188,10 +188,12 @@ impl<'a> Ledger<'a> {
             }
         }
         let mut digests = Vec::new();
-        for version in versions.filter(|_| has_succeeded) {
-            let fetches = &purged.versions[version].pulls[&purged.kind.clients()[0]];
-            let bodies = fetches.iter().filter(|it| !it.request.target.starts_with("/api/"));
-            digests.extend(bodies.map(|fetch| sha256_hex(&fetch.expected.body)));
+        if has_succeeded {
+            for version in versions {
+                let fetches = &purged.versions[version].pulls[&purged.kind.clients()[0]];
+                let bodies = fetches.iter().filter(|it| !it.request.target.starts_with("/api/"));
+                digests.extend(bodies.map(|fetch| sha256_hex(&fetch.expected.body)));
+            }
         }
         for digest in &digests {
             self.purges.insert(digest.clone(), InformedMembers(self.running));
@@ -263,7 +265,8 @@ impl<'a> Ledger<'a> {
     }
 
     fn expect_for_refused_reader(&self, pull: Pull) -> Expectation {
-        let (content, record) = (&self.plan.contents[pull.content], &self.records[pull.content]);
+        let content = &self.plan.contents[pull.content];
+        let record = &self.records[pull.content];
         if content.is_private {
             return Expectation::GetsNothing { rule: DISCLOSES, path: None };
         }
@@ -282,12 +285,13 @@ impl<'a> Ledger<'a> {
 
     /// The table under "Pinned content in an outage".
     fn is_served_by_pin(&self, pull: Pull) -> bool {
-        let (record, settings) = (&self.records[pull.content], &self.plan.settings);
+        let record = &self.records[pull.content];
+        let settings = &self.plan.settings;
         let Some(pin) = record.pin.as_ref().filter(|pin| self.has_every_chunk(pin)) else {
             return false;
         };
-        let (kind, is_failing) =
-            (self.plan.contents[pull.content].kind, self.is_failing(pull.content));
+        let kind = self.plan.contents[pull.content].kind;
+        let is_failing = self.is_failing(pull.content);
         // These clients get a token before they request anything of the image.
         let lacks_token =
             self.fails_for_tokens_only(pull.content) && pull.client != PullClient::Containerd;

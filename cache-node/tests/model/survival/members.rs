@@ -166,8 +166,8 @@ impl Members {
     }
 
     pub(super) async fn call(&self, member: usize, line: &str, body: &Value) -> WireResponse {
-        let (to, (method, path)) =
-            (self.listener(ADMIN_PORT, member), line.split_once(' ').unwrap());
+        let to = self.listener(ADMIN_PORT, member);
+        let (method, path) = line.split_once(' ').unwrap();
         let mut request = WireRequest::new(method, path);
         request.headers.set("authorization", format!("Bearer {ADMIN_TOKEN}"));
         request.headers.set("content-type", "application/json");

@@ -62,7 +62,8 @@ async fn check_seed(seed: u64, is_replay: bool) -> bool {
 
 /// Runs the selected seeds, and panics if any fails.
 pub(crate) async fn run_survival_seeds() {
-    let (from, replayed) = (read_number("FROM").unwrap_or(1), read_number("SEED"));
+    let from = read_number("FROM").unwrap_or(1);
+    let replayed = read_number("SEED");
     let range = read_number("SURVIVAL_SEEDS").map(|count| from..from + count);
     let range = replayed.map(|seed| seed..seed + 1).or(range);
     let seeds = range.map_or(QUICK_SEEDS.to_vec(), Iterator::collect);

@@ -310,7 +310,8 @@ impl PlanWriter {
     }
 
     fn add_disturbance(&mut self) {
-        let (node, content) = (self.pick_running_node(), self.rng.below(self.plan.contents.len()));
+        let node = self.pick_running_node();
+        let content = self.rng.below(self.plan.contents.len());
         match self.rng.below(20) {
             0..=4 => self.add_member_change(),
             5..=7 => self.add_damage(content),
@@ -366,7 +367,8 @@ impl PlanWriter {
     /// Damages one body on every node, mostly in different chunks. A power cut may follow.
     fn add_damage(&mut self, content: usize) {
         let body = self.rng.below(self.plan.contents[content].versions[0].large.len());
-        let (first, restarts) = (self.rng.below(LARGE_CHUNKS), self.rng.chance(40));
+        let first = self.rng.below(LARGE_CHUNKS);
+        let restarts = self.rng.chance(40);
         let restarted = if restarts { self.list_running_nodes() } else { Vec::new() };
         restarted.iter().for_each(|node| self.stop(*node, &[StopKind::Kill]));
         for node in 0..NODES {
@@ -387,8 +389,8 @@ impl PlanWriter {
         let Content { kind, is_private, .. } = self.plan.contents[content];
         let closes = !is_private && kind != ContentKind::Page && self.rng.chance(60);
         // Nodes see the content before it closes, or after it has moved.
-        let (reader, client) =
-            (if closes { Reader::Guest } else { Reader::Owner }, kind.clients()[0]);
+        let reader = if closes { Reader::Guest } else { Reader::Owner };
+        let client = kind.clients()[0];
         let pull = Pull { content, node: self.pick_running_node(), reader, client };
         if closes {
             let by = self.rng.pick(&[Get, Head, WithReferer, OfStranger]);
@@ -419,7 +421,8 @@ impl PlanWriter {
         };
         self.add(PlanStep::Pin(order));
         if is_private {
-            let (node, client) = (self.pick_running_node(), kind.clients()[0]);
+            let node = self.pick_running_node();
+            let client = kind.clients()[0];
             self.add(PlanStep::Pulls(vec![Pull { content, node, reader: Reader::Owner, client }]));
         }
     }
@@ -435,8 +438,8 @@ impl PlanWriter {
     fn add_pulls(&mut self) {
         let mut pulls = self.list_owner_pulls();
         for _ in 0..ROUND_PULLS {
-            let (content, node) =
-                (self.rng.below(self.plan.contents.len()), self.pick_running_node());
+            let content = self.rng.below(self.plan.contents.len());
+            let node = self.pick_running_node();
             pulls.push(self.generate_pull(content, node));
         }
         self.add(PlanStep::Pulls(pulls));

@@ -144,8 +144,8 @@ impl PlanRunner<'_> {
     }
 
     fn define_site(&self, kind: ContentKind) -> Value {
-        let (settings, origin) =
-            (&self.plan.settings, self.upstreams.address(UpstreamHost::Origin(kind)));
+        let settings = &self.plan.settings;
+        let origin = self.upstreams.address(UpstreamHost::Origin(kind));
         let mut site = json!({
             "name": kind.site(),
             "hosts": [name_site_host(kind)],
@@ -338,8 +338,10 @@ impl PlanRunner<'_> {
 
     /// The name of a content, and the owner's login if the content is private now.
     fn name_content(&mut self, index: usize) -> (String, Option<Value>) {
-        let (content, secret) = (&self.plan.contents[index], Reader::Owner.secret());
-        let (kind, name) = (content.kind, &content.name);
+        let content = &self.plan.contents[index];
+        let secret = Reader::Owner.secret();
+        let kind = content.kind;
+        let name = &content.name;
         let origin = self.upstreams.address(UpstreamHost::Origin(kind));
         let (name, login) = match kind {
             ContentKind::Image => {
@@ -382,8 +384,8 @@ impl PlanRunner<'_> {
             if !self.ledger.is_pinned(content) {
                 continue;
             }
-            let (line, is_needed) =
-                (format!("GET /v1/pins/pin-{content}"), self.ledger.can_be_repaired(content));
+            let line = format!("GET /v1/pins/pin-{content}");
+            let is_needed = self.ledger.can_be_repaired(content);
             let is_final = |pin: &Value| !is_needed || pin["state"] == "ready";
             let pin = self.call_until(0, &line, &Value::Null, is_final).await;
             if pin.map_err(|it| RuleViolation { rule: NOT_READY, ..it })?["state"] == "ready" {
@@ -399,7 +401,9 @@ impl PlanRunner<'_> {
         let (name, login) = self.name_content(content);
         let is_url = name.starts_with("http");
         let mut call = json!({ "purges": [{ (if is_url { "url" } else { "name" }): name }] });
-        if let Some(login) = login.filter(|_| !is_url) {
+        if let Some(login) = login
+            && !is_url
+        {
             call["login"] = login;
         }
         // A pin that shares a layer may fetch it again before the call returns.
@@ -455,13 +459,14 @@ impl PlanRunner<'_> {
     async fn pull(&mut self, pulls: &[Pull]) -> StepResult {
         let network = ClientNetwork { members: &self.members, upstreams: &self.upstreams };
         let judge = async |&pull: &Pull| {
-            let (content, settled) =
-                (&self.plan.contents[pull.content], self.settled[pull.content]);
+            let content = &self.plan.contents[pull.content];
+            let settled = self.settled[pull.content];
             let judge = PullJudge { network, ledger: &self.ledger, content, pull, settled };
             let expectation = self.ledger.expect(pull);
             (judge.judge(&expectation).await, expectation)
         };
-        let (results, mut violations) = (join_all(pulls.iter().map(judge)).await, Vec::new());
+        let results = join_all(pulls.iter().map(judge)).await;
+        let mut violations = Vec::new();
         for (pull, (result, expectation)) in pulls.iter().zip(results) {
             if let Expectation::Gets { rule, .. } | Expectation::GetsNothing { rule, .. } =
                 expectation

@@ -32,8 +32,8 @@ fn pin_and_fail(plan: &Plan) -> Ledger<'_> {
 
 #[test]
 fn a_pin_is_demanded_while_each_chunk_has_a_copy() {
-    let (plan, demanded) =
-        (prepare_plan(false), Expectation::Gets { rule: PIN_FAILS, versions: vec![0] });
+    let plan = prepare_plan(false);
+    let demanded = Expectation::Gets { rule: PIN_FAILS, versions: vec![0] };
     let mut ledger = pin_and_fail(&plan);
     ledger.record_stop(TIER, StopKind::Kill);
     for node in 0..3 {

@@ -175,7 +175,9 @@ impl Upstreams {
     }
 
     fn answer_for_content(&self, index: usize, request: &WireRequest) -> WireResponse {
-        let (content, path, reader) = (&self.contents[index], request.path(), identify(request));
+        let content = &self.contents[index];
+        let path = request.path();
+        let reader = identify(request);
         let publication = self.state.lock().publications[index];
         if publication.is_private && reader != Reader::Owner {
             self.state.lock().refused.extend((reader == Reader::Guest).then_some(index));
@@ -196,7 +198,8 @@ impl Upstreams {
         }
         let mut versions = content.versions[..=publication.version].iter().rev();
         let found = versions.find_map(|version| version.documents.get(path));
-        let Some(found) = found.filter(|_| !publication.is_deleted).cloned() else {
+        let found = if publication.is_deleted { None } else { found };
+        let Some(found) = found.cloned() else {
             return WireResponse::new(404, "");
         };
         let is_redirected = match content.kind {
@@ -210,7 +213,8 @@ impl Upstreams {
     }
 
     fn redirect(&self, kind: ContentKind, found: WireResponse) -> WireResponse {
-        let (store, mut state) = (self.address(UpstreamHost::Store), self.state.lock());
+        let store = self.address(UpstreamHost::Store);
+        let mut state = self.state.lock();
         state.serial += 1;
         let serial = state.serial;
         let key = sha256_hex(&found.body[..100]);
@@ -270,7 +274,8 @@ impl Upstreams {
 
     /// Opens the ports that the current outage leaves open. Dropping the tasks closes them.
     pub(super) async fn listen(self: &Arc<Self>) -> JoinSet<()> {
-        let (mut tasks, outage) = (JoinSet::new(), self.state.lock().outage);
+        let mut tasks = JoinSet::new();
+        let outage = self.state.lock().outage;
         for host in UpstreamHost::list_all() {
             if host.find_failure(outage) == Some(HostFailure::ClosedPort) {
                 continue;

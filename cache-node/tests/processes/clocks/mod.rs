@@ -19,8 +19,8 @@ const SETTLE_DEADLINE: Duration = Duration::from_secs(30);
 
 /// Answers `/NAME/SECONDS` with that lifetime. The body is the number of earlier requests.
 fn answer(request: &ScriptedRequest, out: &mut TcpStream) -> io::Result<AfterReply> {
-    let (lifetime, body) =
-        (request.target.rsplit('/').next().unwrap(), request.earlier_requests % 10);
+    let lifetime = request.target.rsplit('/').next().unwrap();
+    let body = request.earlier_requests % 10;
     let head = format!("cache-control: max-age={lifetime}\r\ncontent-length: 1");
     write!(out, "HTTP/1.1 200 \r\n{head}\r\n\r\n{body}").map(|()| AfterReply::Keep)
 }

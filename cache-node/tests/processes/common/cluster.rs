@@ -29,13 +29,15 @@ pub(crate) struct ClusterSetup {
 impl ClusterSetup {
     /// A cluster in front of the origin at that URL, with all its files in `folder`.
     pub(crate) fn new(folder: &Path, origin: &str) -> Self {
-        let (folder, program) = (folder.to_owned(), binary("shoal"));
+        let folder = folder.to_owned();
+        let program = binary("shoal");
         let setup = Self { folder, flags: Vec::new(), variables: Vec::new(), program };
         setup.flags(&["--origin", origin])
     }
 
     pub(crate) fn members(self, super_nodes: usize, nodes: usize) -> Self {
-        let (super_nodes, nodes) = (super_nodes.to_string(), nodes.to_string());
+        let super_nodes = super_nodes.to_string();
+        let nodes = nodes.to_string();
         self.flags(&["--super-nodes", &super_nodes, "--nodes", &nodes])
     }
 

@@ -225,7 +225,8 @@ pub(crate) struct FinishedCommand {
 /// Runs a command that exits by itself.
 pub(crate) fn run(command: &mut Command) -> FinishedCommand {
     let folder = tempfile::tempdir().unwrap();
-    let (output, errors) = (folder.path().join("out"), folder.path().join("err"));
+    let output = folder.path().join("out");
+    let errors = folder.path().join("err");
     command.stdin(Stdio::null()).stdout(File::create(&output).unwrap());
     let child = command.stderr(File::create(&errors).unwrap()).spawn().unwrap();
     let mut process = Process { child, log: errors.clone() };

@@ -56,10 +56,12 @@ impl ScriptedOrigin {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let received: Arc<Mutex<Vec<ScriptedRequest>>> = Arc::default();
-        let (seen, script) = (received.clone(), Arc::new(script));
+        let seen = received.clone();
+        let script = Arc::new(script);
         thread::spawn(move || {
             for stream in listener.incoming().map_while(Result::ok) {
-                let (seen, script) = (seen.clone(), script.clone());
+                let seen = seen.clone();
+                let script = script.clone();
                 // Ignore errors: clients may disconnect at any time.
                 thread::spawn(move || drop(serve(stream, &seen, script.as_ref())));
             }
@@ -138,7 +140,8 @@ fn serve(
     let mut out = stream;
     while let Some(first) = lines.next().transpose()? {
         let target = first.split(' ').nth(1).unwrap_or("/").to_owned();
-        let (mut range, mut head) = (None, first.to_ascii_lowercase());
+        let mut range = None;
+        let mut head = first.to_ascii_lowercase();
         for line in lines.by_ref() {
             let line = line?.to_ascii_lowercase();
             if line.is_empty() {

@@ -132,7 +132,9 @@ fn a_copy_that_meets_a_full_disk_asks_the_origin_for_nothing() {
     if !is_root() {
         return;
     }
-    let (_turn, folder, origin) = (wide_turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let _turn = wide_turn();
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
     let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, 2);
     let cluster = setup.flags(&["--store-budget", "1GiB"]).start();
     cluster.stop_member("node-1");
@@ -160,7 +162,8 @@ const SMALL: usize = 1 << 20;
 /// Downloads and verifies `target` from a node, and increments `begun` when the first bytes arrive.
 /// Returns the `Cache-Status`.
 fn download(mut edge: Client, origin: &Origin, target: &str, begun: &AtomicUsize) -> String {
-    let (mut body, mut first) = (Vec::new(), true);
+    let mut body = Vec::new();
+    let mut first = true;
     let head = edge.stream("GET", target, &[], &mut |piece| {
         if std::mem::take(&mut first) {
             begun.fetch_add(1, Ordering::Relaxed);
@@ -181,7 +184,8 @@ fn a_full_disk_truncates_no_response() {
     let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     // Both have the same content. One is slow enough for the disk to fill up during the downloads.
-    let (origin, slow_origin) = (Origin::start(&[]), Origin::start(&["--rate", "4MiB"]));
+    let origin = Origin::start(&[]);
+    let slow_origin = Origin::start(&["--rate", "4MiB"]);
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 2).start();
     let victim = "node-0";
     cluster.stop_member(victim);
@@ -199,7 +203,9 @@ fn a_full_disk_truncates_no_response() {
     let filler = std::thread::scope(|scope| {
         for client in 0..CLIENTS {
             let target = format!("/o/{LARGE}/during-{}", client / 2);
-            let (edge, origin, begun) = (slow_site.edge(client % 2), &origin, &begun);
+            let edge = slow_site.edge(client % 2);
+            let origin = &origin;
+            let begun = &begun;
             scope.spawn(move || download(edge, origin, &target, begun));
         }
         until("every response has begun", SETTLE_DEADLINE, || {
@@ -249,7 +255,8 @@ fn a_node_starts_on_a_full_disk() {
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
-    let (victim, begun) = ("node-0", AtomicUsize::new(0));
+    let victim = "node-0";
+    let begun = AtomicUsize::new(0);
     // More than the third of the disk that the store keeps free.
     let stored = 9;
     for number in 0..stored {

@@ -61,10 +61,13 @@ fn origins_are_reached_through_a_proxy() {
         return;
     }
     let _turn = turn();
-    let (lab, folder) = (NamespaceLab::new(&["node", "proxy"]), tempfile::tempdir().unwrap());
-    let (folder, data) = (folder.path(), folder.path().join("data"));
+    let lab = NamespaceLab::new(&["node", "proxy"]);
+    let folder = tempfile::tempdir().unwrap();
+    let data = folder.path().join("data");
+    let folder = folder.path();
     let _servers = start_servers(&lab, folder);
-    let (plain, secure) = (format!("http://{ORIGIN}"), format!("https://{ORIGIN}"));
+    let plain = format!("http://{ORIGIN}");
+    let secure = format!("https://{ORIGIN}");
     let mut up = shoal(&["up", "--json", "--super-nodes", "1", "--nodes", "1", "--origin", &plain]);
     up.args(["--base-port", "20000", "--data-dir"]).arg(&data).arg("--secrets-dir").arg(folder);
     let proxy = format!("http://shoal:{PASSWORD}@{}:3128", lab.address("proxy"));
@@ -78,7 +81,8 @@ fn origins_are_reached_through_a_proxy() {
     let facts: serde_json::Value = serde_json::from_str(&up.first_line(DEADLINE)).unwrap();
     let node = |key: &str| facts["nodes"][0][key].as_str().unwrap();
     let set = |name: &str, origin: &str, key: &str| {
-        let (hosts, origin) = (format!("hosts=[{name:?}]"), format!("origin={origin}"));
+        let hosts = format!("hosts=[{name:?}]");
+        let origin = format!("origin={origin}");
         let mut set = shoal(&["site", "set", name, &hosts, &origin, "origin_tls.ca=origin.pem"]);
         set.args(key.split(' ')).args(["--admin", node("admin")]);
         let done =
@@ -87,7 +91,8 @@ fn origins_are_reached_through_a_proxy() {
         assert_eq!(done.code, Some(0), "{}", done.errors);
     };
     let get = |host: &str, path: &str| {
-        let (host, url) = (format!("Host: {host}"), format!("{}{path}", node("edge")));
+        let host = format!("Host: {host}");
+        let url = format!("{}{path}", node("edge"));
         run(&mut lab.on("node", &command(&["curl", "-s", "--noproxy", "*", "-H", &host, &url])))
             .output
     };

@@ -117,7 +117,8 @@ impl RunningLoad {
         self.await_total((self.count_finished() + REQUESTS_AFTER_FAULTS).max(REQUESTS_MIN));
         self.process.terminate();
         let status = self.process.wait(DEADLINE);
-        let (progress, verdict) = (self.process.log_tail(), self.process.output());
+        let progress = self.process.log_tail();
+        let verdict = self.process.output();
         assert!(status.success(), "{status}: {progress}\n{verdict}");
     }
 

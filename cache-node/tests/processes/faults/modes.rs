@@ -27,7 +27,8 @@ fn until_mode(cluster: &Cluster, nodes: &[&str], mode: &str) {
 /// Requests the same objects from all nodes concurrently, and checks that each body is complete.
 fn get_from_all_nodes(site: &Site, targets: &[String]) {
     let threads = NODES.iter().enumerate().map(|(i, _)| {
-        let (mut client, targets) = (site.edge(i), targets.to_vec());
+        let mut client = site.edge(i);
+        let targets = targets.to_vec();
         std::thread::spawn(move || {
             for target in &targets {
                 let reply = client.get(target).unwrap();
@@ -75,11 +76,13 @@ fn the_tier_is_lost_and_comes_back_under_load() {
     let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     // The test's own objects have another origin, or they would count towards the load's ratio.
-    let (origin, load_origin) = (Origin::start(&[]), Origin::start(&[]));
+    let origin = Origin::start(&[]);
+    let load_origin = Origin::start(&[]);
     let cluster = ClusterSetup::new(folder.path(), load_origin.url()).members(3, 3).start();
     let site = cluster.add_site(origin.url());
     until_mode(&cluster, &NODES, "super-node");
-    let (before, during) = (targets("before"), targets("during"));
+    let before = targets("before");
+    let during = targets("during");
     get_from_all_nodes(&site, &before);
     let mut load = RunningLoad::start(FaultLoadPlan {
         command: loadtest(),

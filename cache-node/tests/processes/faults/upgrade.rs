@@ -51,7 +51,8 @@ fn await_site(cluster: &Cluster, host: &str, exists: bool) {
 }
 
 fn add_site(cluster: &Cluster, node: usize, name: &str, host: &str, pages: &VersionedOrigin) {
-    let (hosts, origin) = (format!("hosts=[{host:?}]"), format!("origin={}", pages.url()));
+    let hosts = format!("hosts=[{host:?}]");
+    let origin = format!("origin={}", pages.url());
     control(cluster, node, &["site", "set", name, &hosts, &origin]);
     await_site(cluster, host, true);
 }
@@ -80,7 +81,8 @@ fn check_stage(cluster: &Cluster, pages: &VersionedOrigin, stage: &str) {
             // without any purge.
             let version =
                 until(&format!("{stage}: all nodes cache {host}{path}"), DEADLINE, || {
-                    let (before, version) = (served(), pages.change());
+                    let before = served();
+                    let version = pages.change();
                     (served() == before).then_some(version)
                 });
             control(cluster, node, &[&["purge", "--yes"], purge].concat());
@@ -120,7 +122,8 @@ fn find_release() -> PathBuf {
 fn upgrade(order: [&str; 6]) {
     let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
-    let (origin, pages) = (Origin::start(&[]), VersionedOrigin::start());
+    let origin = Origin::start(&[]);
+    let pages = VersionedOrigin::start();
     let setup = ClusterSetup::new(folder.path(), origin.url()).members(3, NODES);
     let cluster = setup.program(&find_release()).start();
     assert_eq!(list_upgraded(&cluster), BTreeSet::new(), "the release has this tree's version");
@@ -136,7 +139,8 @@ fn upgrade(order: [&str; 6]) {
         origin_ratio: "1.1",
     });
     check_stage(&cluster, &pages, "release");
-    let (mut upgraded, mut processes) = (BTreeSet::new(), Vec::new());
+    let mut upgraded = BTreeSet::new();
+    let mut processes = Vec::new();
     for member in order {
         if let Some(node) = member.strip_prefix("node-") {
             let mut others = edges.clone();
@@ -223,7 +227,8 @@ fn a_full_cluster_keeps_its_content_when_the_weights_begin_to_apply() {
 #[ignore = "needs the last release: make upgrade"]
 fn the_history_begins_anew_after_a_super_node_was_rolled_back() {
     let _turn = wide_turn();
-    let (folder, pages) = (tempfile::tempdir().unwrap(), VersionedOrigin::start());
+    let folder = tempfile::tempdir().unwrap();
+    let pages = VersionedOrigin::start();
     let cluster = ClusterSetup::new(folder.path(), pages.url()).members(3, 1).start();
     let await_history = || {
         until("all voters have one history", DEADLINE, || {
@@ -254,7 +259,8 @@ fn super_nodes_of_the_release_learn_every_object_of_a_busy_node() {
     const SUPER_NODES: [&str; 3] = ["super-0", "super-1", "super-2"];
     // Members that miss their deadlines fill objects again.
     let _turn = whole_turn();
-    let (folder, origin) = (tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
     let setup = ClusterSetup::new(folder.path(), origin.url()).members(3, 2);
     let cluster = setup.program(&find_release()).start();
     let _upgraded = ["node-0", "node-1"].map(|member| {
@@ -297,7 +303,8 @@ fn await_log_of_release(cluster: &Cluster, words: &str) {
 #[ignore = "needs release 0.1: make upgrade RELEASE=53f7af44"]
 fn members_of_release_0_1_keep_no_pins() {
     let _turn = wide_turn();
-    let (folder, origin) = (tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
     let setup = ClusterSetup::new(folder.path(), origin.url()).members(3, NODES);
     let cluster = setup.program(&find_release()).start();
     let replace = |member: &str| {

@@ -31,7 +31,8 @@ pub(crate) fn list_others(name: &str) -> Vec<&'static str> {
 pub(crate) fn await_purge(cluster: &Cluster, origin: &VersionedOrigin) {
     let served = || parse_version(&cluster.edge(0).get("/a").unwrap().body);
     let version = until("the page is a hit", DEADLINE, || {
-        let (before, version) = (served(), origin.change());
+        let before = served();
+        let version = origin.change();
         (served() == before).then_some(version)
     });
     let url = format!("{}/a", cluster.edge_url(0));
@@ -71,7 +72,8 @@ fn await_status(cluster: &Cluster, words: &str) {
 #[test]
 fn a_leader_is_elected_with_two_seconds_per_sync() {
     let _turn = turn();
-    let (folder, origin) = (tempfile::tempdir().unwrap(), VersionedOrigin::start());
+    let folder = tempfile::tempdir().unwrap();
+    let origin = VersionedOrigin::start();
     let cluster = start_with_delays(folder.path(), &origin, 3);
     let leader = await_leader(&cluster, &SUPER_NODES);
     let delay_all = |ms| SUPER_NODES.map(|name| delay_syncs(folder.path(), cluster.pid(name), ms));
@@ -87,7 +89,8 @@ fn a_leader_is_elected_with_two_seconds_per_sync() {
 #[test]
 fn a_leader_whose_disk_hangs_is_replaced_and_returns() {
     let _turn = turn();
-    let (folder, origin) = (tempfile::tempdir().unwrap(), VersionedOrigin::start());
+    let folder = tempfile::tempdir().unwrap();
+    let origin = VersionedOrigin::start();
     let cluster = start_with_delays(folder.path(), &origin, 3);
     let leader = await_leader(&cluster, &SUPER_NODES);
     let liveness = || Client::new(cluster.admin_url(leader)).get("/livez").unwrap().head.status;
@@ -105,7 +108,8 @@ fn a_leader_whose_disk_hangs_is_replaced_and_returns() {
 #[test]
 fn a_lost_node_is_in_the_history_although_its_call_fails_on_a_hung_disk() {
     let _turn = turn();
-    let (folder, origin) = (tempfile::tempdir().unwrap(), VersionedOrigin::start());
+    let folder = tempfile::tempdir().unwrap();
+    let origin = VersionedOrigin::start();
     let cluster = start_with_delays(folder.path(), &origin, 1);
     let find =
         |command: &str, words: &str| cluster.control("super-0", &[command]).output.find(words);
@@ -113,7 +117,8 @@ fn a_lost_node_is_in_the_history_although_its_call_fails_on_a_hung_disk() {
     until("the node is down", DEADLINE, || find("members", "down"));
     let token = fs::read_to_string(cluster.data_dir().join("admin-token")).unwrap();
     let bearer = format!("Bearer {}", token.trim());
-    let (pid, headers) = (cluster.pid("super-0"), [("authorization", bearer.as_str())]);
+    let pid = cluster.pid("super-0");
+    let headers = [("authorization", bearer.as_str())];
     delay_syncs(folder.path(), pid, u32::MAX);
     let reply =
         Client::new(cluster.admin_url("super-0")).send("DELETE", "/v1/nodes/node-0", &headers, "");
@@ -125,7 +130,8 @@ fn a_lost_node_is_in_the_history_although_its_call_fails_on_a_hung_disk() {
 #[test]
 fn a_tier_works_with_a_round_trip_of_300_ms() {
     let _turn = turn();
-    let (folder, origin) = (tempfile::tempdir().unwrap(), VersionedOrigin::start());
+    let folder = tempfile::tempdir().unwrap();
+    let origin = VersionedOrigin::start();
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(3, 1).start();
     let far = SUPER_NODES.map(|name| {
         cluster.stop_member(name);
@@ -139,7 +145,8 @@ fn a_tier_works_with_a_round_trip_of_300_ms() {
         (name, process)
     });
     await_purge(&cluster, &origin);
-    let (leader, mut far) = (await_leader(&cluster, &SUPER_NODES), Vec::from(far));
+    let leader = await_leader(&cluster, &SUPER_NODES);
+    let mut far = Vec::from(far);
     far.retain(|(name, _)| *name != leader);
     let successor = await_leader(&cluster, &list_others(leader));
     await_purge(&cluster, &origin);

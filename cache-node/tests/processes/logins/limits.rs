@@ -177,7 +177,8 @@ fn the_password_reaches_only_servers_that_site_and_owner_list() {
             &format!("{credentials} credentials.secret={site}{more}"),
         );
     };
-    let (listed, manifest) = (" credentials.token_hosts=[\"127.0.0.1\"]", "/v2/app/manifests/1");
+    let listed = " credentials.token_hosts=[\"127.0.0.1\"]";
+    let manifest = "/v2/app/manifests/1";
     set("port", "127.0.0.1", "");
     assert_eq!(bench.status("port", manifest), 401, "another port is another server");
     set("realm", origin.url(), listed);

@@ -62,7 +62,8 @@ impl LoginFixture {
     }
 
     fn set_site(&self, name: &str, origin: &str, more: &str) {
-        let (host, origin) = (format!("hosts=[\"{name}.test\"]"), format!("origin={origin}"));
+        let host = format!("hosts=[\"{name}.test\"]");
+        let origin = format!("origin={origin}");
         let words = ["site", "set", name, &host, &origin].into_iter().chain(more.split(' '));
         let done = self.cluster.control("node-0", &words.collect::<Vec<_>>());
         assert_eq!(done.code, Some(0), "{}{}", done.output, done.errors);
@@ -321,7 +322,8 @@ fn public_images_need_no_token_and_are_served_during_an_outage() {
     let more = "access=origin credentials.scheme=registry \
                 rights={unreachable=\"allow\",remember_s=1}";
     bench.set_site("hub", origin.url(), more);
-    let (open, private) = ("/v2/open/manifests/latest", "/v2/own/manifests/latest");
+    let open = "/v2/open/manifests/latest";
+    let private = "/v2/own/manifests/latest";
     let get = |target: &str, token: &str| {
         let mut client = Client::for_host(bench.cluster.edge_url(0), "hub.test");
         client.request("GET", target, &[("authorization", token)]).unwrap()
@@ -437,7 +439,8 @@ fn signing_clients_share_ranges_if_the_site_has_credentials() {
     let more = "host_header=client access=origin credentials.scheme=s3 credentials.secret=key \
                 credentials.region=eu-west-1";
     bench.set_site("both", origin.url(), more);
-    let (body, target) = (body(), "/b/shared%20one");
+    let body = body();
+    let target = "/b/shared%20one";
     let mut client = Client::for_host(bench.cluster.edge_url(0), "both.test");
     let mut get = |range: &str| {
         let signed = signature::sign("GET", target, "both.test", &[("range", range)]);

@@ -63,7 +63,8 @@ fn signature(
     signed: &str,
     header: impl Fn(&str) -> String,
 ) -> String {
-    let ((method, target), (time, scope)) = (request, time_and_scope);
+    let (method, target) = request;
+    let (time, scope) = time_and_scope;
     let hash = if target.contains("X-Amz-") { "UNSIGNED-PAYLOAD" } else { EMPTY };
     compute_signature(SECRET, SignatureInput { method, target, hash, time, scope }, signed, header)
 }

@@ -153,7 +153,8 @@ fn a_slow_refusal_suspends_a_public_pin_until_the_probe_decides() {
     let is_probed = Arc::new(AtomicBool::new(false));
     let probed = Arc::clone(&is_probed);
     // In the state `CHANGED`, the client is refused slowly, and the node's probe has to wait.
-    let (client, gate) = ([("authorization", "Bearer expired")], Arc::new(OnceLock::<()>::new()));
+    let client = [("authorization", "Bearer expired")];
+    let gate = Arc::new(OnceLock::<()>::new());
     let shared_gate = Arc::clone(&gate);
     let registry = PinnedUpstream::start(&cluster, site, move |request, state| {
         if request.head.contains("bearer expired") {

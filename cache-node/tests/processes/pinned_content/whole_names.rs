@@ -69,7 +69,8 @@ impl SignedImage {
             (200, format!("Content-Type: {INDEX}{link}"), index.to_string().into_bytes())
         };
         let end = request.target.splitn(5, '/').nth(4).unwrap_or_default();
-        let listed = end.strip_prefix("referrers/").filter(|_| !request.target.contains("/old/"));
+        let listed =
+            if request.target.contains("/old/") { None } else { end.strip_prefix("referrers/") };
         if let Some(subject) = listed {
             let link = format!("\r\nLink: <{}?last=1>; rel=\"next\"", request.target);
             return match subject.strip_prefix(&self.digest) {
@@ -197,7 +198,8 @@ fn referrers_and_missing_tags_have_the_readers_of_their_image() {
 
 /// A hub whose models below `team/` need a token, as all do in the state `IS_PRIVATE`.
 fn answer_as_hub(request: &ScriptedRequest, state: u16) -> UpstreamAnswer {
-    let (target, kind) = (&request.target, "Content-Type: application/json");
+    let target = &request.target;
+    let kind = "Content-Type: application/json";
     if (state == IS_PRIVATE || target.contains("/team/")) && !request.head.contains("bearer ann") {
         return (401, "X-Error-Code: RepoNotFound".to_owned(), Vec::new());
     }
@@ -291,7 +293,8 @@ fn a_pinned_model_answers_for_its_folders_and_for_what_does_not_exist() {
 #[test]
 fn the_list_of_pins_shows_names_that_have_moved_or_could_not_be_compared() {
     let cluster = reserve_cluster(2);
-    let (registry, hub) = (start_registry(&cluster, b"layer"), start_hub(&cluster));
+    let registry = start_registry(&cluster, b"layer");
+    let hub = start_hub(&cluster);
     let [pinned, newer] = [b"layer", b"newer"].map(|it| sha256(&describe_image(it)));
     let by_digest = registry.name_image(&format!("open/app@sha256:{pinned}"));
     registry.pin(&cluster, json!({ "name": registry.name_image("open/app:1"), "id": "tag" }));

@@ -55,7 +55,8 @@ impl TappedCluster {
 
     fn config(&self, i: usize) -> String {
         let folder = self.folder.to_str().unwrap();
-        let (name, super_node) = (self.name(i), i < SUPERS);
+        let name = self.name(i);
+        let super_node = i < SUPERS;
         let role = if super_node { "super" } else { "node" };
         let seeds: Vec<_> = (0..SUPERS).map(|i| format!("\"{}\"", self.route(i).0)).collect();
         let mut text = format!(
@@ -161,7 +162,8 @@ impl TappedCluster {
 
     /// Runs a command at the first node, checks its exit code, and returns its output.
     fn control(&self, arguments: &[&str], code: i32) -> String {
-        let (admin, token) = (self.admin(SUPERS), self.folder.join("token"));
+        let admin = self.admin(SUPERS);
+        let token = self.folder.join("token");
         let flags = ["--admin", &admin, "--token-file", token.to_str().unwrap()];
         let finished = run(shoal(arguments).args(flags));
         assert_eq!(finished.code, Some(code), "{}", finished.errors);
@@ -251,7 +253,8 @@ fn no_client_data_is_stored_sent_to_members_or_shown() {
 #[test]
 fn recorded_and_pinned_names_appear_only_in_listings() {
     let _turn = turn();
-    let (folder, origin) = (tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
     let cluster = set_up(folder.path(), &origin);
     let routes: Vec<_> = (0..SUPERS + NODES).map(|i| cluster.route(i)).collect();
     let tap = Tap::start(&routes);
@@ -276,7 +279,8 @@ fn recorded_and_pinned_names_appear_only_in_listings() {
     let login = folder.path().join("login");
     fs::write(&login, TOKEN).unwrap();
     cluster.control(&["site", "set", "private-site", "access=origin"], 0);
-    let (url, login) = (cluster.url("login"), login.to_str().unwrap());
+    let url = cluster.url("login");
+    let login = login.to_str().unwrap();
     cluster.control(&["prefetch", &url, "--login-file", login], 0);
 
     let traffic = tap.recorded();

@@ -52,7 +52,8 @@ async fn listen(listener: TcpListener, to: SocketAddr, recorded: Arc<Mutex<Vec<u
     let client: ForwardClient = Client::builder(TokioExecutor::new()).http2_only(true).build_http();
     loop {
         let Ok((stream, _)) = listener.accept().await else { return };
-        let (client, recording) = (client.clone(), recorded.clone());
+        let client = client.clone();
+        let recording = recorded.clone();
         let service =
             service_fn(move |request| forward(request, to, client.clone(), recording.clone()));
         tokio::spawn(async move {

@@ -30,8 +30,10 @@ impl SeededRng {
 
 /// Runs one history and checks the invariant at every step. Returns the largest sum of concurrency shares.
 fn run_history(seed: u64) -> u64 {
-    let (mut rng, mut home) = (SeededRng(seed), BudgetHome::new(0));
-    let (mut leases, mut latest) = ([ShareLease::default(); NODES], [0; NODES]);
+    let mut rng = SeededRng(seed);
+    let mut home = BudgetHome::new(0);
+    let mut leases = [ShareLease::default(); NODES];
+    let mut latest = [0; NODES];
     let mut requests: Vec<(u64, usize, ShareRequest)> = Vec::new();
     let mut replies: Vec<(u64, usize, u64, Amounts)> = Vec::new();
     let mut largest = 0;
@@ -78,12 +80,14 @@ fn valid_shares_never_exceed_the_budget() {
 
 /// The shares of concurrency once they are stable, for demands of (clients, total, waited_ms).
 fn settle(budget: u64, demands: &[(u64, u64, u64)]) -> Vec<u64> {
-    let (mut home, mut shares) = (BudgetHome::new(0), vec![0; demands.len()]);
+    let mut home = BudgetHome::new(0);
+    let mut shares = vec![0; demands.len()];
     for sequence in 1..10 {
         for (node, &(clients, total, waited_ms)) in demands.iter().enumerate() {
             let demand =
                 Demand { clients: [clients, 0, 0], total: [total, 0, 0], running: 0, waited_ms };
-            let (budget, held) = ([budget, 0, 0], [shares[node], 0, 0]);
+            let budget = [budget, 0, 0];
+            let held = [shares[node], 0, 0];
             let request = ShareRequest { sequence, budget, held, demand, pauses: Vec::new() };
             let grant = home.lease(SHARE_LEASE_MS, "site", NodeId(node as u64), &request);
             shares[node] = grant.unwrap().share[CONCURRENT];
@@ -102,7 +106,8 @@ fn shares_are_fair_and_clients_come_first() {
 
 #[test]
 fn a_node_falls_back_only_after_all_leases_have_expired() {
-    let (mut lease, fallback) = (ShareLease::default(), fallback_share(BUDGET, NODES));
+    let mut lease = ShareLease::default();
+    let fallback = fallback_share(BUDGET, NODES);
     assert_eq!(fallback[CONCURRENT], 3);
     lease.record_failure(100, true);
     assert_eq!(lease.usable(100, fallback), None);

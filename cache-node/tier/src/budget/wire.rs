@@ -70,7 +70,8 @@ impl From<ShareGrant> for v1::LeaseBudgetReply {
 
 impl From<v1::LeaseBudgetReply> for ShareGrant {
     fn from(wire: v1::LeaseBudgetReply) -> Self {
-        let (share, pauses) = (decode_amounts(wire.share), decode_pauses(&wire.pauses));
+        let share = decode_amounts(wire.share);
+        let pauses = decode_pauses(&wire.pauses);
         Self { share, interval_ms: wire.interval_ms, pauses }
     }
 }

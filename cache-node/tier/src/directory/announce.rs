@@ -172,7 +172,8 @@ fn build_announcement(node: NodeId, changes: &[HoldingChange]) -> v1::AnnounceRe
     let refs = |held: HeldChunks| -> Vec<u8> {
         last.iter().filter(|(_, holds)| ***holds == held).flat_map(|(object, _)| object.0).collect()
     };
-    let (complete, gone) = (refs(HeldChunks::All).into(), refs(HeldChunks::Nothing).into());
+    let complete = refs(HeldChunks::All).into();
+    let gone = refs(HeldChunks::Nothing).into();
     let some = |(object, held): (&ObjectRef, &&HeldChunks)| match held {
         HeldChunks::Some(bits) => Some(v1::PartialHolding {
             object_ref: object.0.to_vec().into(),
@@ -213,7 +214,8 @@ mod tests {
 
     #[test]
     fn only_a_small_batch_of_small_objects_may_wait() {
-        let (key, object) = (ObjectKey::new([1; 32]), ObjectId::new([1; 32]));
+        let key = ObjectKey::new([1; 32]);
+        let object = ObjectId::new([1; 32]);
         let change = |held| HoldingChange { key, object, held, is_large: false };
         let mut batch = vec![change(HeldChunks::All); QUEUE_MAX - 1];
         assert!(!is_urgent(&batch));

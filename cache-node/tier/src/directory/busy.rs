@@ -46,7 +46,8 @@ mod tests {
 
     /// Returns the rate after `count` misses at this interval, and the time of the last one.
     fn record_misses(count: u64, interval_ms: u64) -> (MissRate, Instant) {
-        let (mut rate, mut now) = (MissRate::default(), clock::monotonic());
+        let mut rate = MissRate::default();
+        let mut now = clock::monotonic();
         for _ in 0..count {
             now += ms(interval_ms);
             rate.record(now);

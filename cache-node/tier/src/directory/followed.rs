@@ -41,8 +41,8 @@ impl FollowedTier {
             })
         });
         let known = read.or(sites_stored_us.map(|_| TierId::default()));
-        let sites_stored_at_us =
-            sites_stored_us.filter(|_| read.is_none()).map_or(0, |us| us.max(1));
+        let unread_us = if read.is_none() { sites_stored_us } else { None };
+        let sites_stored_at_us = unread_us.map_or(0, |us| us.max(1));
         Ok(Self {
             path: Some(path),
             known: known.into(),

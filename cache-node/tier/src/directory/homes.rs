@@ -57,7 +57,8 @@ pub(super) struct RecentFailures(Mutex<HashMap<NodeId, Instant>>);
 impl RecentFailures {
     /// Moves the members that failed recently to the end of the list.
     pub(super) fn move_failed_last(&self, mut ranked: Vec<NodeId>) -> Vec<NodeId> {
-        let (avoided, now) = (self.0.lock(), clock::monotonic());
+        let avoided = self.0.lock();
+        let now = clock::monotonic();
         ranked.sort_by_key(|id| avoided.get(id).is_some_and(|until| *until > now));
         ranked
     }
@@ -100,7 +101,8 @@ impl Directory {
         key: &ObjectKey,
         request: &v1::AcquireRequest,
     ) -> Option<v1::AcquireReply> {
-        let (local_home, me) = (self.local_home.get()?, self.node_id());
+        let local_home = self.local_home.get()?;
+        let me = self.node_id();
         if self.homes(key).first()?.id != me || !self.has_session_lease() {
             return None;
         }

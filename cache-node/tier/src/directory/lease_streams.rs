@@ -44,7 +44,8 @@ impl LeaseStreams {
     }
 
     fn send(&self, home: &Member, queued: QueuedCall) -> Option<()> {
-        let (mut open, now) = (self.open.lock(), clock::monotonic());
+        let mut open = self.open.lock();
+        let now = clock::monotonic();
         open.retain(|_, (until, _)| *until > now);
         let (_, stream) = open.entry(home.id).or_insert_with(|| {
             let (stream, requests) = mpsc::channel(LEASE_CALLS_AT_ONCE_MAX);

@@ -19,7 +19,10 @@ impl Directory {
         hints: &AcquireHints,
         request: &v1::AcquireRequest,
     ) -> Option<v1::AcquireReply> {
-        let find = self.local_replica.get().filter(|_| *hints == AcquireHints::default())?;
+        let find = self.local_replica.get()?;
+        if *hints != AcquireHints::default() {
+            return None;
+        }
         let homes = placement::rank(key, self.voters.read().iter().map(|voter| voter.id));
         let is_later_home = homes.iter().skip(1).any(|id| *id == self.node_id());
         if !is_later_home || !self.has_session_lease() {
@@ -51,8 +54,10 @@ mod tests {
         directory.local_replica.get_or_init(|| Box::new(have));
         let mut keys = (0..=u8::MAX).map(|byte| ObjectKey::new([byte; 32]));
         let is_own = |key: &ObjectKey| placement::rank(key, ids)[0] == ids[0];
-        let (own, other) = (keys.find(is_own).unwrap(), keys.find(|key| !is_own(key)).unwrap());
-        let (first, request) = (AcquireHints::default(), v1::AcquireRequest::default());
+        let own = keys.find(is_own).unwrap();
+        let other = keys.find(|key| !is_own(key)).unwrap();
+        let first = AcquireHints::default();
+        let request = v1::AcquireRequest::default();
         let is_found = |key: &ObjectKey, hints: &AcquireHints| {
             directory.find_in_local_replica(key, hints, &request).is_some()
         };

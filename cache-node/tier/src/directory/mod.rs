@@ -355,7 +355,8 @@ impl Directory {
             return Ok(true);
         }
         self.wait_for_removal(manifest.object_id()).await;
-        if let Some(lease) = tier_lease.filter(|_| self.is_busy())
+        if let Some(lease) = tier_lease
+            && self.is_busy()
             && let Some(is_current) = self.publish_in_batch(key, lease, &request).await
         {
             return Ok(is_current);

@@ -53,11 +53,15 @@ impl Directory {
 
     /// Writes the mark regularly, and once more when `group` stops.
     pub(super) async fn save_marks(self: Arc<Self>, group: Tasks) {
-        let (mut saved, mut is_last) = (None, false);
+        let mut saved = None;
+        let mut is_last = false;
         while !is_last && let Some(path) = self.config.followed.sibling(FILE) {
             is_last = group.stops_before_tick(ms(SAVE_INTERVAL_MS)).await;
             let seen = *self.seen_mark.0.lock();
-            let Some((tier, mark)) = seen.filter(|_| seen != saved) else { continue };
+            let Some((tier, mark)) = seen else { continue };
+            if seen == saved {
+                continue;
+            }
             let text = format!("{} {} {tier}\n", mark.position, mark.span_id);
             let write = move || files::write_atomically(&path, text.as_bytes(), files::PLAIN_MODE);
             // The store reports a disk that refuses writes.

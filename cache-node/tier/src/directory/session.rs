@@ -49,7 +49,8 @@ impl Directory {
         let mut backoff = Backoff::from_millis(ROUND_PAUSE_MS, ROUND_PAUSE_MS_MAX);
         let mut reminder = Reminder::default();
         loop {
-            let (mut is_refused, mut causes) = (false, Vec::new());
+            let mut is_refused = false;
+            let mut causes = Vec::new();
             let last_session_id = self.last_session_id.load(Ordering::Relaxed);
             for (address, name) in self.super_nodes() {
                 let ended = self.run_session(&address, &name, &mut backoff).await;

@@ -30,7 +30,8 @@ impl Directory {
         change: v1::ChangeSites,
     ) -> Result<v1::ChangeSitesReply, RpcError> {
         // The super-node checks this too, but it may be of an earlier version.
-        let (members, version) = (self.view().members, self.config.me.build_version());
+        let members = self.view().members;
+        let version = self.config.me.build_version();
         support::check_members(&self.channels, &members, version, &change.put).await?;
         let request =
             v1::ChangeSitesRequest { node_id: self.config.me.node_id, change: Some(change) };

@@ -30,7 +30,8 @@ fn a_fence_covers_older_fills_of_what_it_matches() {
         Matcher::Tag(docs(), 7),
     ];
     for matcher in matching {
-        let (k, mut fences) = (key(1), Fences::default());
+        let k = key(1);
+        let mut fences = Fences::default();
         fences.add(5, hard(matcher.clone()));
         assert_eq!(fences.verdict(&subject(&k, &[7], 4)), FenceVerdict::Gone, "{matcher:?}");
         assert_eq!(fences.verdict(&subject(&k, &[7], 5)), FenceVerdict::Clear, "{matcher:?}");
@@ -41,7 +42,8 @@ fn a_fence_covers_older_fills_of_what_it_matches() {
     }
     let other = || "apt".to_owned();
     for matcher in [Matcher::Key(key(2)), Matcher::Site(other()), Matcher::Tag(docs(), 8)] {
-        let (k, mut fences) = (key(1), Fences::default());
+        let k = key(1);
+        let mut fences = Fences::default();
         fences.add(5, hard(matcher.clone()));
         assert_eq!(fences.verdict(&subject(&k, &[7], 0)), FenceVerdict::Clear, "{matcher:?}");
     }

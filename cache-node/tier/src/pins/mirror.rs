@@ -103,7 +103,8 @@ impl PinMirror {
         let listed = || self.list_pinned(lookup);
         let (newest, pinned) = listed().max_by_key(|(record, _)| record.began_position)?;
         let is_open = listed().any(|(record, other)| record.is_open && other == pinned);
-        let (guests, is_refused) = (self.guest_access(newest), self.is_refused(newest));
+        let guests = self.guest_access(newest);
+        let is_refused = self.is_refused(newest);
         Some(PinnedMatch { pinned: *pinned, is_open, guests, is_refused })
     }
 

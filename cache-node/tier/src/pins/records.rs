@@ -152,7 +152,8 @@ impl PinRecords {
                 _ => Err(PinRefusal::Obsolete),
             };
         };
-        let (mut record, mut dropped) = (PinRecord::clone(known), None);
+        let mut record = PinRecord::clone(known);
+        let mut dropped = None;
         match (change, known.phase()) {
             (Change::Remove(_), _) => {
                 return Ok(PinWrites { dropped: Some(known.clone()), ..PinWrites::default() });
@@ -237,14 +238,16 @@ impl PinRecords {
 
     /// The pin that `record` replaces does not count, since the two usually share their objects.
     fn check_room(&self, record: &PinRecord, quota_bytes: u64) -> Result<(), PinRefusal> {
-        let (mut pins, mut objects, mut used_bytes) = (0, record.objects, 0_u64);
+        let mut pins = 0;
+        let mut objects = record.objects;
+        let mut used_bytes = 0_u64;
         for other in self.iter().filter(|other| other.id_hash != record.id_hash) {
             pins += 1;
             objects += other.objects;
             used_bytes = used_bytes.saturating_add(charged_bytes(other));
         }
-        let (needed_bytes, free_bytes) =
-            (charged_bytes(record), quota_bytes.saturating_sub(used_bytes));
+        let needed_bytes = charged_bytes(record);
+        let free_bytes = quota_bytes.saturating_sub(used_bytes);
         match () {
             () if pins >= PINS_MAX && record.pages == 0 => Err(PinRefusal::TooManyPins),
             () if objects > PINNED_OBJECTS_MAX => Err(PinRefusal::TooManyObjects),

@@ -69,8 +69,10 @@ pub(crate) fn encode_file(mut saved: SavedPins, pins: Vec<MirroredPin>) -> Vec<u
 /// Returns the mirror in a file, and the file's other fields; `None` if it is damaged.
 pub(crate) fn decode_file(file: &[u8]) -> Option<(PinMirror, SavedPins)> {
     let (message, checksum) = file.split_last_chunk::<HASH_BYTES>()?;
-    let mut saved =
-        SavedPins::decode(message).ok().filter(|_| blake3::hash(message) == *checksum)?;
+    let mut saved = SavedPins::decode(message).ok()?;
+    if blake3::hash(message) != *checksum {
+        return None;
+    }
     let mut mirror = PinMirror::default();
     for page in std::mem::take(&mut saved.pages) {
         mirror.add_page(page.serial, page.number, decode_page(&page.objects).ok()?);
@@ -129,7 +131,8 @@ mod tests {
         for (serial, phase) in [(1, PinPhase::Complete), (2, PinPhase::Building)] {
             mirror.add_page(serial, 0, vec![pinned(serial)]);
             mirror.add_page(serial, 1, vec![pinned(7), pinned(8)]);
-            let (phase, is_public) = (phase.into(), true);
+            let phase = phase.into();
+            let is_public = true;
             mirror.put_record(PinRecord {
                 serial,
                 phase,

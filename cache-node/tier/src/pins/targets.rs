@@ -112,7 +112,8 @@ mod tests {
 
     #[test]
     fn a_purge_finds_the_pins_of_its_key_label_or_site_and_no_others() {
-        let (mut records, mut targets) = (PinRecords::default(), PinTargets::default());
+        let mut records = PinRecords::default();
+        let mut targets = PinTargets::default();
         for (serial, site, every_tag) in [(1, "a", false), (2, "a", true), (3, "b", true)] {
             records.insert(PinRecord { serial, site: site.into(), pages: 1, ..Default::default() });
             let labels = Some(v1::Labels { hashes: vec![10 * serial], every_tag });

@@ -140,7 +140,8 @@ fn newest_complete_pin_answers_and_openness_stays_with_its_version() {
 
 #[test]
 fn refusal_closes_a_public_pin_at_once_and_nothing_opens_a_private_one() {
-    let (mut mirror, phase) = (PinMirror::default(), PinPhase::Complete.into());
+    let mut mirror = PinMirror::default();
+    let phase = PinPhase::Complete.into();
     for (serial, is_public) in [(1, true), (2, false), (3, true)] {
         let record = PinRecord { serial, is_public, phase, ..PinRecord::default() };
         mirror_pin(&mut mirror, record, &[pinned(serial)]);
@@ -164,7 +165,8 @@ fn purge_affects_only_older_pins_of_its_object() {
 
 #[test]
 fn only_a_consistent_mirror_reports_objects_as_unpinned() {
-    let (mut mirror, PinnedObject { key, object, .. }) = (PinMirror::default(), pinned(1));
+    let mut mirror = PinMirror::default();
+    let PinnedObject { key, object, .. } = pinned(1);
     assert!(!mirror.is_unpinned(&key, object), "the node has just started");
     mirror_pin(&mut mirror, PinRecord { serial: 1, ..PinRecord::default() }, &[pinned(1)]);
     assert!(!mirror.confirm(0));
@@ -185,7 +187,8 @@ fn nodes() -> Vec<KeeperCandidate> {
 
 #[test]
 fn copies_are_spread_over_zones_and_evenly_within_them() {
-    let (nodes, mut kept) = (nodes(), [0; 9]);
+    let nodes = nodes();
+    let mut kept = [0; 9];
     for key in (0..3_000).map(|number| pinned(number).key) {
         let targets = select_targets(&key, 3, nodes.iter());
         assert_eq!(targets.iter().map(|node| node.zone).collect::<BTreeSet<_>>().len(), 3);
@@ -217,7 +220,8 @@ fn the_first_keeper_is_the_owner_once_all_nodes_are_upgraded() {
 
 #[test]
 fn full_node_is_replaced_within_its_zone_and_a_node_that_is_down_is_awaited() {
-    let (mut nodes, key) = (nodes(), pinned(1).key);
+    let mut nodes = nodes();
+    let key = pinned(1).key;
     let mut survey = CopySurvey::new(key, 3, false, Some(NodeId(99)));
     let first = survey.next_queries(&nodes);
     let full = *first.iter().find(|id| [6, 7].contains(&id.0)).unwrap();
@@ -237,7 +241,8 @@ fn full_node_is_replaced_within_its_zone_and_a_node_that_is_down_is_awaited() {
 
 #[test]
 fn confirmation_during_a_survey_prevents_the_release() {
-    let (mut ledger, key) = (ReleaseLedger::default(), pinned(1).key);
+    let mut ledger = ReleaseLedger::default();
+    let key = pinned(1).key;
     let first = ledger.begin_survey([key]);
     ledger.record_confirmation(&key);
     let second = ledger.begin_survey([key]);

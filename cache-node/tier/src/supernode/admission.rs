@@ -73,7 +73,8 @@ pub(super) fn check_tier(
 ) -> Result<(), RpcError> {
     // A super-node that is still joining has no index yet.
     let Some(ours) = ours else { return Ok(()) };
-    let known = hello.tier.map(TierId::from).filter(|_| !belongs_to_tier(&ours, history, hello));
+    let known =
+        if belongs_to_tier(&ours, history, hello) { None } else { hello.tier.map(TierId::from) };
     let admitted = ours.admits(known.as_ref(), hello.fence_position);
     admitted.map_err(|why| RpcError::denied(format!("{name} is refused: {why}")))
 }
@@ -130,7 +131,8 @@ pub(super) async fn check_secret(
 }
 
 fn secret_mismatch_error(info: &v1::NodeInfo, in_use: &v1::SecretInUse) -> RpcError {
-    let (name, other) = (&info.name, &in_use.name);
+    let name = &info.name;
+    let other = &in_use.name;
     RpcError::denied(format!(
         "{name} is refused: the secret in its cluster.secret_file is not the one that {other} \
          has, so purges would not reach the objects that {name} stores; give all nodes the same \

@@ -84,7 +84,8 @@ pub(super) fn encode(since: &MembersSince, tier: &TierState) -> EncodedChange {
         removed: since.removed.iter().map(|id| id.0).collect(),
         ..begin.clone()
     };
-    let (mut parts, mut bytes) = (Vec::new(), 0);
+    let mut parts = Vec::new();
+    let mut bytes = 0;
     for member in &since.members {
         let member = v1::Member::from(&**member);
         bytes += member.encoded_len();
@@ -126,7 +127,8 @@ mod tests {
         };
         let change = encode(&since, &TierState::default());
         assert!((4..=VIEW_PARTS_MAX).contains(&change.parts.len()));
-        let (mut changes, mut view) = (ViewChanges::default(), ClusterView::default());
+        let mut changes = ViewChanges::default();
+        let mut view = ClusterView::default();
         for (at, part) in change.parts.iter().enumerate() {
             assert!(part.len() < 2 * VIEW_PART_BYTES_MAX, "{}", part.len());
             let part = v1::ViewChange::decode(part.clone()).unwrap();

@@ -62,7 +62,8 @@ pub(super) fn parse_leases(
 pub(super) fn parse_publications(
     mut request: v1::PublishRequest,
 ) -> Result<Vec<(LeaseClaim, v1::IndexHead)>, WireError> {
-    let (node, more) = (NodeId(request.node_id), std::mem::take(&mut request.more));
+    let node = NodeId(request.node_id);
+    let more = std::mem::take(&mut request.more);
     if more.len() >= PUBLISH_HEADS_MAX {
         return Err(WireError::field(
             "more",

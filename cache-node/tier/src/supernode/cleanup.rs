@@ -52,7 +52,8 @@ pub(super) async fn run(node: Arc<SuperNode>) {
 /// Updates the metrics about members and the leader. A leader that no quorum confirms may have been
 /// replaced without noticing.
 fn update_metrics(node: &SuperNode) {
-    let (state, metrics) = (node.raft.state(), &node.metrics);
+    let state = node.raft.state();
+    let metrics = &node.metrics;
     let lease = ms(node.timing.lease_ms());
     let confirmed = state.has_quorum(node.id(), clock::monotonic(), lease);
     metrics.leader.set(i64::from(state.leader == Some(node.id()) && confirmed));
@@ -123,7 +124,8 @@ impl IndexCleanup {
             return Ok(());
         }
         let slots: Vec<_> = pass.voids.iter().map(|void| void.slot).collect();
-        let (partial, from) = (pass.partial, std::mem::take(&mut pass.from));
+        let partial = pass.partial;
+        let from = std::mem::take(&mut pass.from);
         let scan = move |index: &Index| {
             index.find_holdings(&slots, partial, &from, HOLDERS_PER_SCAN).map_err(RpcError::bug)
         };

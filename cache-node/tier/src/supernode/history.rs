@@ -54,7 +54,8 @@ pub(super) async fn run(node: Arc<SuperNode>) {
 impl SuperNode {
     async fn begin_history(&self) -> Result<(), RpcError> {
         let position = self.raft.read_barrier(ms(RPC_DEADLINE_MS)).await?;
-        let (state, request) = (self.raft.state(), v1::CheckHistoryRequest { position, number: 0 });
+        let state = self.raft.state();
+        let request = v1::CheckHistoryRequest { position, number: 0 };
         let tier: Vec<_> = state.voters.union(&state.learners).copied().collect();
         let checks =
             try_join_all(tier.iter().map(|id| self.check_history_at(*id, request))).await?;
@@ -127,7 +128,8 @@ impl SuperNode {
         expected_hash: Bytes,
     ) -> Result<v1::VerifyHistoryReply, RpcError> {
         let chain = self.require_history().await?.chain;
-        let (number, position) = (chain.last_number(), self.index.digest().position);
+        let number = chain.last_number();
+        let position = self.index.digest().position;
         let checks = self.raft.state().voters.into_iter().map(async |id| {
             let name = self.index.member(id).map_or_else(|| id.to_string(), |member| member.name);
             match self.check_history_at(id, v1::CheckHistoryRequest { position, number }).await {

@@ -104,7 +104,8 @@ impl SuperNode {
             let asked = clock::monotonic();
             let reply = self.introduce_to(address).await.inspect_err(log);
             let reply = reply.map_err(|error| format!("{address}: {}", error.message))?;
-            let id = reply.node.as_ref().filter(|_| reply.time_ms > 0).map(|node| node.node_id);
+            let timed_node = if reply.time_ms > 0 { reply.node.as_ref() } else { None };
+            let id = timed_node.map(|node| node.node_id);
             Ok::<_, String>((
                 id.map(|id| (id, clock::measure_skew_ms(asked, reply.time_ms))),
                 reply,
@@ -112,7 +113,8 @@ impl SuperNode {
         });
         let replies = join_all(asked).await;
         let causes = replies.iter().filter_map(|reply| reply.as_ref().err().cloned()).collect();
-        let (mut candidates, mut secrets) = (BTreeMap::new(), Vec::new());
+        let mut candidates = BTreeMap::new();
+        let mut secrets = Vec::new();
         // By id, since a super-node may answer at several addresses.
         let mut skews_ms = BTreeMap::new();
         for (skew_ms, reply) in replies.into_iter().flatten() {

@@ -140,7 +140,8 @@ impl SessionLedger {
         {
             let is_full = session.unacked.len() >= UNACKED_MAX;
             session.offered = session.offered.max(position);
-            match session.unacked.back_mut().filter(|_| is_full) {
+            let merged_into = if is_full { session.unacked.back_mut() } else { None };
+            match merged_into {
                 Some((last, _)) => *last = position,
                 None => session.unacked.push_back((position, now_ms)),
             }

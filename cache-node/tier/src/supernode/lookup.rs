@@ -138,6 +138,7 @@ pub(super) async fn publish(
     let published = published.await;
     env.leases(|now_ms, leases| leases.publish_ended(now_ms, lease, published.is_ok()));
     let outcome = published?;
-    let (position, current) = (outcome.position, !outcome.reply.refused);
+    let position = outcome.position;
+    let current = !outcome.reply.refused;
     Ok(v1::PublishReply { position, current, more_current: Vec::new() })
 }

@@ -237,8 +237,10 @@ impl SuperNode {
         if config.bootstrap && !bootstrap {
             tracing::warn!("a tier already exists: joining it instead of founding one");
         }
-        let (started, incarnation) = (clock::monotonic(), clock::random_u64()?);
-        let (me, starts_active) = (info.clone(), !has_run_before);
+        let started = clock::monotonic();
+        let incarnation = clock::random_u64()?;
+        let me = info.clone();
+        let starts_active = !has_run_before;
         let raft = RaftConfig {
             cluster_id: cluster_id.clone(),
             me,
@@ -335,7 +337,7 @@ impl SuperNode {
     /// data.
     pub fn disk_failure(&self) -> Option<String> {
         let state = self.raft.state();
-        state.failed.filter(|_| state.disk_failed)
+        if state.disk_failed { state.failed } else { None }
     }
 
     /// Watches the state of voter selection, which is set while this super-node is the leader.
@@ -351,7 +353,8 @@ impl SuperNode {
     /// Returns a function that reports whether the log and the state are closed and can be opened
     /// again. Tasks and threads may keep them open after the super-node is dropped.
     pub fn released(self: &Arc<Self>) -> impl Fn() -> bool + Send + use<> {
-        let (log, state) = (self.raft.log_probe.clone(), self.index.db().close_probe());
+        let log = self.raft.log_probe.clone();
+        let state = self.index.db().close_probe();
         move || log.is_closed() && state.is_closed()
     }
 

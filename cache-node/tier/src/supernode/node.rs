@@ -234,7 +234,8 @@ impl SuperNode {
 
     /// Returns a function that tells whether a member is up and its session did not just end.
     pub(super) fn liveness(&self) -> impl Fn(NodeId) -> bool + Send + use<> {
-        let (index, sessions) = (Arc::clone(&self.index), Arc::clone(&self.sessions));
+        let index = Arc::clone(&self.index);
+        let sessions = Arc::clone(&self.sessions);
         move |node| {
             let session = index.find_session(node);
             session.is_some_and(|id| !sessions.ledger(|ledger| ledger.has_ended(id)))

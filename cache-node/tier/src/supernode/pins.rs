@@ -51,14 +51,16 @@ impl SuperNode {
         request: v1::ListPinsRequest,
     ) -> Result<v1::ListPinsReply, RpcError> {
         self.raft.read_barrier(ms(RPC_DEADLINE_MS)).await?;
-        let (pins, after) = (self.index.pins(), (request.after_position, request.after_serial));
+        let pins = self.index.pins();
+        let after = (request.after_position, request.after_serial);
         let (records, has_more) = pins.list_after(after, PIN_RECORDS_PER_READ_MAX);
         let serials = if request.wants_serials && !has_more {
             pins.iter().map(|record| record.serial).collect()
         } else {
             Vec::new()
         };
-        let (fingerprint, history) = (pins.fingerprint(), self.tier_id().map(crate::pins::history));
+        let fingerprint = pins.fingerprint();
+        let history = self.tier_id().map(crate::pins::history);
         Ok(v1::ListPinsReply { records, has_more, fingerprint, serials, history })
     }
 
@@ -71,7 +73,8 @@ impl SuperNode {
         if fenced.soft || !self.index.has_used_pins() {
             return Ok(Vec::new());
         }
-        let (targets, records) = (self.lock_pin_targets().await?, self.index.pins());
+        let targets = self.lock_pin_targets().await?;
+        let records = self.index.pins();
         let mut covered = targets.find(&records, &fenced.matcher);
         drop(targets);
         covered.retain(|record| record.began_position < position);
@@ -88,7 +91,8 @@ impl SuperNode {
     /// holders, because they have the labels that purges match.
     pub(super) async fn exclude_pinned(&self, keys: &mut Vec<ObjectKey>) -> Result<(), RpcError> {
         if !keys.is_empty() && self.index.has_used_pins() {
-            let (targets, records) = (self.lock_pin_targets().await?, self.index.pins());
+            let targets = self.lock_pin_targets().await?;
+            let records = self.index.pins();
             keys.retain(|key| {
                 targets.find(&records, &Matcher::Key(*key)).iter().all(|pin| pin.is_purged)
             });

@@ -38,7 +38,8 @@ pub(super) fn find_lost(
     silent: &mut SilentSuperNodes,
 ) -> Vec<v1::MemberDown> {
     let now_ms = env.now_ms();
-    let (records, retired) = (env.index().records(), env.index().retired());
+    let records = env.index().records();
+    let retired = env.index().retired();
     env.leases(|now_ms, leases| leases.sweep(now_ms));
     env.ledger(|ledger| ledger.sweep(now_ms));
     env.absences(|absences| absences.update(now_ms, &records, &retired));

@@ -85,7 +85,9 @@ pub(super) async fn run(node: Arc<SuperNode>, wanted: SelectionConfig) {
             publish_selected(&node, None);
             continue;
         }
-        let (selection, uptimes, last_change) = (VoterSelection::new(wanted), HashMap::new(), None);
+        let selection = VoterSelection::new(wanted);
+        let uptimes = HashMap::new();
+        let last_change = None;
         let leading = leading.get_or_insert(LeaderState { selection, uptimes, last_change });
         let state = node.raft.state();
         let others = members.iter().filter(|m| m.role == Role::Super && m.up && m.id != node.id());
@@ -135,7 +137,9 @@ impl SelectionRound<'_> {
         &self,
         leading: &mut LeaderState,
     ) -> (SelectionReason, BTreeMap<NodeId, i64>) {
-        let (me, now_ms, candidates) = (self.node.id(), self.node.now_ms(), self.candidates());
+        let me = self.node.id();
+        let now_ms = self.node.now_ms();
+        let candidates = self.candidates();
         let touch = ms(self.node.timing.in_touch_ms());
         let quorum = self.state.has_quorum(me, clock::monotonic(), touch);
         let situation = SelectionInput { now_ms, me, quorum, candidates: &candidates };
@@ -216,7 +220,8 @@ impl SelectionRound<'_> {
         let node = self.node;
         let mut client =
             StandbyClient::new(node.channels.channel_to(&member.cluster_address, &member.name)?);
-        let (node_id, term) = (node.info.node_id, node.raft.state().term);
+        let node_id = node.info.node_id;
+        let term = node.raft.state().term;
         let request = v1::BecomeRequest { node_id, term, super_node };
         Ok(with_deadline(ms(deadline_ms), client.r#become(request)).await?.runs)
     }
@@ -243,14 +248,17 @@ impl SelectionRound<'_> {
             (Ok(_), _) => {
                 leading.selection.record_change(now_ms);
                 self.node.metrics.selection_changes.with_label_values(&[kind]).inc();
-                let (why, unix_ms) = (why.0, clock::unix_ms());
+                let why = why.0;
+                let unix_ms = clock::unix_ms();
                 leading.last_change = Some(LastChange { kind, into, out, why, unix_ms });
             }
             (Err(error), into) => {
                 tracing::warn!(kind, %error, "the tier was not changed");
                 // A leader whose followers were briefly late redirects too. That is no fault of the
                 // candidate, which may have caught up already.
-                if let Some(into) = into.filter(|_| error.kind != ErrorKind::Redirect) {
+                if let Some(into) = into
+                    && error.kind != ErrorKind::Redirect
+                {
                     leading.selection.record_failure(now_ms, into);
                 }
             }

@@ -269,7 +269,8 @@ impl v1::index_server::Index for IndexService {
         let node = self.node()?;
         node.check_not_diverged()?;
         let request = request.into_inner();
-        let (is_live, mut reply) = (node.liveness(), v1::LocateReply::default());
+        let is_live = node.liveness();
+        let mut reply = v1::LocateReply::default();
         if request.object_refs.is_empty() {
             let object = id_from::<ObjectId>("object_id", &request.object_id)?;
             let find =
@@ -331,7 +332,8 @@ impl v1::index_server::Index for IndexService {
         &self,
         request: Request<v1::SitesAppliedRequest>,
     ) -> IndexReply<v1::SitesAppliedReply> {
-        let (node, request) = (self.node()?, request.into_inner());
+        let node = self.node()?;
+        let request = request.into_inner();
         node.raft.wait_applied(request.revision, ms(RPC_DEADLINE_MS)).await?;
         let wait_ms = request.wait_ms.min(SITES_APPLY_MS);
         Ok(Response::new(node.sites_applied_here(request.revision, wait_ms).await))

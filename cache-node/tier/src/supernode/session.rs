@@ -239,7 +239,8 @@ async fn wait_for_permit<'a>(
 }
 
 fn refusal_error(info: &v1::NodeInfo) -> RpcError {
-    let (id, name) = (NodeId(info.node_id), &info.name);
+    let id = NodeId(info.node_id);
+    let name = &info.name;
     RpcError::denied(format!(
         "node {id} ({name}) is refused: its id belongs to a live member with another name, or \
          the cluster is full"
@@ -256,7 +257,8 @@ async fn serve(
     down: &DownSender,
 ) -> Result<(), RpcError> {
     let id = opened.session_id;
-    let (sites_revision, fingerprint) = (hello.sites_revision, hello.secret_fingerprint.clone());
+    let sites_revision = hello.sites_revision;
+    let fingerprint = hello.secret_fingerprint.clone();
     let info = hello.node.clone().unwrap_or_default();
     // The ledger must know the session before the index does, and before fences are read. Then the
     // welcome has every fence that was applied before, and a later purge finds this session.
@@ -401,7 +403,8 @@ impl EstablishedSession<'_> {
     }
 
     async fn receive(&mut self, event: Up) -> Result<(), RpcError> {
-        let (sessions, id) = (&self.node.sessions, self.sender.opened.session_id);
+        let sessions = &self.node.sessions;
+        let id = self.sender.opened.session_id;
         match event {
             Up::Hello(_) => return Err(RpcError::invalid("a second hello")),
             Up::FenceAck(ack) => {

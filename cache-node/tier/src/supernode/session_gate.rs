@@ -96,11 +96,13 @@ mod tests {
         let gate = gate();
         let first = gate.acquire(MEMBERS_MAX).await.unwrap();
         let _second = gate.acquire(MEMBERS_MAX).await.unwrap();
-        let (mut large, mut small) = (pin!(gate.acquire(MEMBERS_MAX)), pin!(gate.acquire(0)));
+        let mut large = pin!(gate.acquire(MEMBERS_MAX));
+        let mut small = pin!(gate.acquire(0));
         assert!(poll!(&mut large).is_pending() && poll!(&mut small).is_pending());
         assert_eq!(gate.waiting.get(), 2);
         drop(first);
-        let (large, small) = (large.await, small.await);
+        let large = large.await;
+        let small = small.await;
         assert!(large.is_some() && small.is_some());
         assert_eq!(gate.waiting.get(), 0);
     }

@@ -166,12 +166,14 @@ impl<'a, E: SuperNodeEnv, O: Outbox> SessionSender<'a, E, O> {
     /// Answers a heartbeat, which renews the member's lease; returns false if it must not be
     /// renewed.
     pub(super) async fn answer_heartbeat(&self, sequence: u64) -> Result<bool, RpcError> {
-        let (now_ms, in_touch) = (self.env.now_ms(), self.env.in_touch());
+        let now_ms = self.env.now_ms();
+        let in_touch = self.env.in_touch();
         let id = self.opened.session_id;
         let is_renewed = self.env.ledger(|ledger| ledger.record_heartbeat(now_ms, id, in_touch));
         if is_renewed {
             let pins_fingerprint = self.env.index().pins().fingerprint();
-            let (time_ms, mark) = (self.env.wall_ms(), self.env.index().mark());
+            let time_ms = self.env.wall_ms();
+            let mark = self.env.index().mark();
             let ack = v1::HeartbeatAck { sequence, time_ms, pins_fingerprint, mark };
             self.outbox.send(Down::HeartbeatAck(ack)).await?;
         }

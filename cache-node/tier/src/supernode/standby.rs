@@ -153,7 +153,8 @@ mod tests {
         let members = [member(1, v1::Role::Super), member(2, v1::Role::Node)];
         let view = ClusterView { members: members.into(), term: 3, ..Default::default() };
         let standby = Standby::new(false);
-        let (view, security) = (watch::channel(view).1, Security::Insecure);
+        let view = watch::channel(view).1;
+        let security = Security::Insecure;
         let service =
             StandbyService { standby: standby.clone(), security, view, term: Arc::default() };
         (standby, service)

@@ -96,7 +96,8 @@ mod tests {
     #[test]
     fn replica_that_differs_from_majority_is_reported() {
         let found = |state| {
-            let (running_digest, state_digest) = (vec![1; 32].into(), vec![state; 32].into());
+            let running_digest = vec![1; 32].into();
+            let state_digest = vec![state; 32].into();
             Ok(v1::Audited { position: 9, running_digest, state_digest, records: 4, took_ms: 2 })
         };
         let verdicts = |found: Vec<Result<v1::Audited, String>>| {

@@ -173,9 +173,10 @@ impl ClusterBench<'_> {
         times: Option<&LatencyHistogram>,
         result: Result<()>,
     ) {
-        let (elapsed, servers) = (meter.clock.now(), self.tier.usage());
-        let (node, client) =
-            (usage::read_process(self.node.pid()), usage::read_process(std::process::id()));
+        let elapsed = meter.clock.now();
+        let servers = self.tier.usage();
+        let node = usage::read_process(self.node.pid());
+        let client = usage::read_process(std::process::id());
         let pct = |before: &ResourceUsage, after: &ResourceUsage| {
             // The CPU time of a restarted process starts again at zero.
             let used = after.cpu.checked_sub(before.cpu).unwrap_or(after.cpu);
@@ -228,7 +229,8 @@ impl ClusterBench<'_> {
         let node = Arc::clone(&self.fleet.nodes[0]);
         let channel = node.connect(node.super_node())?;
         for _ in 0..self.scenario.purges {
-            let (object, clock) = (self.new_object(), Clock::start());
+            let object = self.new_object();
+            let clock = Clock::start();
             let acknowledged = wire::purge(&channel, node.id, &object).await? as usize;
             times.record(clock.now());
             let nodes = self.fleet.nodes.len();
@@ -242,7 +244,8 @@ impl ClusterBench<'_> {
     async fn roll_out(&mut self, meter: &StageMeter) {
         let object = self.new_object();
         let mut rollout = Rollout { nodes: self.fleet.nodes.len() as u32, ..Rollout::default() };
-        let (mut times, mut fill) = (LatencyHistogram::default(), None);
+        let mut times = LatencyHistogram::default();
+        let mut fill = None;
         for (at, (time, answer)) in self.acquire_on_all_nodes(object).await.into_iter().enumerate()
         {
             times.record(time);
@@ -257,8 +260,8 @@ impl ClusterBench<'_> {
         }
         self.record_stage("all want one object", meter, Some(&times), Ok(()));
         let meter = self.meter();
-        let (mut times, announced) =
-            (LatencyHistogram::default(), self.publish_and_announce(object, fill).await);
+        let mut times = LatencyHistogram::default();
+        let announced = self.publish_and_announce(object, fill).await;
         let mut answered = Ok(());
         if announced.is_ok() {
             for (time, answer) in self.acquire_on_all_nodes(object).await {
@@ -342,7 +345,8 @@ impl ClusterBench<'_> {
     async fn restart_all(&self) -> Result<()> {
         let clock = Clock::start();
         let mut ticker = tokio::time::interval(RESTART_EVERY);
-        let (mut restarted, nodes) = (0, &self.fleet.nodes);
+        let mut restarted = 0;
+        let nodes = &self.fleet.nodes;
         while restarted < nodes.len() {
             ticker.tick().await;
             let due = (clock.now().as_secs_f64() * f64::from(self.scenario.restart_rate)) as usize;

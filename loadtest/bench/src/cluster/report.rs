@@ -119,7 +119,8 @@ impl Benchmark for ClusterScenario {
     }
 
     fn sheet(report: &BenchReport<Self, Self::Measurements>) -> Sheet<'_> {
-        let (scenario, found) = (&report.scenario, &report.found.results);
+        let scenario = &report.scenario;
+        let found = &report.found.results;
         let security = if scenario.insecure { "plain text" } else { "mutual TLS" };
         let setting =
             format!("{} super-nodes, {security}; {} cores", scenario.super_nodes, report.cores);
@@ -138,7 +139,8 @@ impl Benchmark for ClusterScenario {
             failures.map(|(it, why)| format!("{} nodes, {}: {why}", it.nodes, it.stage)).collect();
         let idle = found.stages.iter().filter(|stage| stage.stage == IDLE);
         let bars = idle.map(|it| {
-            let (name, shown) = (format!("{} nodes", it.nodes), show_number(it.cpu_pct));
+            let name = format!("{} nodes", it.nodes);
+            let shown = show_number(it.cpu_pct);
             bar("idle", &name, true, it.cpu_pct, format!("{shown} %"))
         });
         let title = "Processor time of a super-node; less is better";

@@ -87,7 +87,8 @@ impl ClusterResults {
     /// Computes the slope from the idle stages.
     pub(super) fn find_slope(&self) -> Option<Slope> {
         let idle = || self.stages.iter().filter(|stage| stage.stage == IDLE);
-        let (small, large) = (idle().next()?, idle().next_back()?);
+        let small = idle().next()?;
+        let large = idle().next_back()?;
         let thousands = f64::from(large.nodes.checked_sub(small.nodes)?) / 1e3;
         (thousands > 0.0).then(|| Slope {
             cpu_pct: (large.cpu_pct - small.cpu_pct) / thousands,

@@ -40,7 +40,8 @@ impl HttpTestbed<'_> {
             Protocol::Http2 | Protocol::Http2Tls => self.h2load(&url, duration).await?,
         };
         let after = server.usage();
-        let (failed, name) = (summary.failed, server.name);
+        let failed = summary.failed;
+        let name = server.name;
         ensure!(failed == 0, "{failed} requests to {name} over {protocol} failed\n{url}");
         let cpu_s = after.cpu.saturating_sub(before.cpu).as_secs_f64().max(0.001);
         let requests = summary.requests as f64;
@@ -85,7 +86,8 @@ impl HttpTestbed<'_> {
     }
 
     async fn wrk(&self, url: &str, duration: Duration) -> Result<LoadToolSummary> {
-        let (threads, connections) = (self.threads(), self.scenario.connections);
+        let threads = self.threads();
+        let connections = self.scenario.connections;
         let seconds = duration.as_secs().max(1);
         let args =
             format!("-t {threads} -c {connections} -d {seconds}s --timeout 60s --latency {url}");

@@ -103,7 +103,9 @@ async fn measure_hot_objects(
     let scenario = lab.scenario;
     let smallest = scenario.objects_bytes.iter().copied().min().unwrap_or(1);
     let largest = scenario.objects_bytes.iter().zip(hashes).max_by_key(|(bytes, _)| **bytes);
-    if let Some((bytes, hash)) = largest.filter(|_| scenario.first_download) {
+    if let Some((bytes, hash)) = largest
+        && scenario.first_download
+    {
         let mut all = Vec::new();
         for _ in 0..scenario.rounds {
             all.push(first_download::round(lab, *bytes, *hash).await?);
@@ -138,8 +140,10 @@ async fn measure_hot_objects(
         }
         let rate = half_nginx_rate(results, smallest);
         // Too few responses of a large object complete to give percentiles.
-        for server in servers.iter().filter(|_| rate > 0.0 && smallest < LARGE_FROM_BYTES) {
-            paced.push(lab.pace(server, smallest, rate).await?);
+        if rate > 0.0 && smallest < LARGE_FROM_BYTES {
+            for server in servers.iter() {
+                paced.push(lab.pace(server, smallest, rate).await?);
+            }
         }
     }
     let median_for =
@@ -178,7 +182,8 @@ fn write_files(scenario: &HttpScenario, folder: &Path) -> Result<Vec<blake3::Has
 fn write_random_file(path: &Path, bytes: u64) -> Result<blake3::Hash> {
     let name = path.file_name().unwrap_or_default().as_encoded_bytes();
     let mut random = blake3::Hasher::new().update(name).finalize_xof();
-    let (mut file, mut hasher) = (File::create(path)?, blake3::Hasher::new());
+    let mut file = File::create(path)?;
+    let mut hasher = blake3::Hasher::new();
     for start in (0..bytes).step_by(PIECE_BYTES as usize) {
         let mut piece = vec![0; (bytes - start).min(PIECE_BYTES) as usize];
         random.fill(&mut piece);
@@ -231,7 +236,8 @@ async fn measure_idle(
         open_connections.push(connection);
     }
     tokio::time::sleep(SETTLE_TIME).await;
-    let (rss_bytes, connections) = (server.usage().rss_bytes, scenario.idle);
+    let rss_bytes = server.usage().rss_bytes;
+    let connections = scenario.idle;
     Ok(Some(IdleMemory { server: server.name, connections, rss_before_bytes, rss_bytes }))
 }
 

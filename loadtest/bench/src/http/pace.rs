@@ -58,8 +58,11 @@ impl PacedClient {
             stream.set_nonblocking(true).map(|()| stream)
         };
         let mut free = (0..self.connections).map(connect).collect::<io::Result<VecDeque<_>>>()?;
-        let (mut busy, mut latencies_us) = (Vec::<PacedRequest>::new(), Vec::new());
-        let (mut rng, mut due, clock) = (Xoshiro256::new(1, 1), Duration::ZERO, Clock::start());
+        let mut busy = Vec::<PacedRequest>::new();
+        let mut latencies_us = Vec::new();
+        let mut rng = Xoshiro256::new(1, 1);
+        let mut due = Duration::ZERO;
+        let clock = Clock::start();
         while due < self.duration || !busy.is_empty() {
             let now = clock.now();
             if now > self.duration + DRAIN_TIMEOUT {

@@ -218,7 +218,8 @@ impl Benchmark for HttpScenario {
         stop: &CancellationToken,
     ) -> anyhow::Result<BenchOutcome<HttpComparison>> {
         let results = super::bench(self, stop).await?;
-        let (mut targets, interrupted) = (Vec::new(), results.interrupted);
+        let mut targets = Vec::new();
+        let interrupted = results.interrupted;
         if matches!(self.only, None | Some(HttpPart::HotObjects)) {
             targets.extend(super::targets::evaluate(&results));
         }
@@ -236,7 +237,8 @@ impl Benchmark for HttpScenario {
     }
 
     fn sheet(report: &BenchReport<Self, HttpComparison>) -> Sheet<'_> {
-        let (scenario, found) = (&report.scenario, &report.found);
+        let scenario = &report.scenario;
+        let found = &report.found;
         if scenario.only == Some(HttpPart::Offload) {
             return build_offload_sheet(report);
         }
@@ -278,7 +280,8 @@ impl Benchmark for HttpScenario {
 
 fn build_offload_sheet(report: &BenchReport<HttpScenario, HttpComparison>) -> Sheet<'_> {
     let HttpResults { offload: runs, offload_ratios, events, .. } = &report.found.results;
-    let (seed, cores) = (report.scenario.offload.seed.unwrap_or_default(), report.cores);
+    let seed = report.scenario.offload.seed.unwrap_or_default();
+    let cores = report.cores;
     let setting = format!("seed {seed}; servers, clients and origin share {cores} processors");
     let mut sheet = report.base_sheet("A cluster compared with sharded nginx", setting);
     sheet.problems.extend(offload::results::list_warnings(runs));
@@ -306,7 +309,8 @@ fn hot_object_bar(run: &HttpRun) -> Bar {
 }
 
 fn workload_bar(row: &WorkloadMedians) -> Bar {
-    let (group, server) = (row.medians.workload.to_string(), row.medians.server);
+    let group = row.medians.workload.to_string();
+    let server = row.medians.server;
     let rate = row.medians.requests_per_core_s;
     bar(&group, &server.to_string(), server == Server::Shoal, rate, show_number(rate))
 }

@@ -220,7 +220,8 @@ mod tests {
             gb_per_core_s: 0.0,
             rss_bytes: 1,
         };
-        let (shoal, nginx) = (Server::Shoal, Server::Nginx);
+        let shoal = Server::Shoal;
+        let nginx = Server::Nginx;
         let runs = [(shoal, 3.0), (nginx, 50.0), (shoal, 1.0), (shoal, 2.0), (nginx, 70.0)];
         let runs = runs.into_iter().map(|(server, rate)| run(server, rate)).collect();
         let mut results = HttpResults { runs, ..HttpResults::default() };

@@ -128,7 +128,8 @@ impl<'a> HttpTestbed<'a> {
         folder: &Path,
         path: &str,
     ) -> Result<Self> {
-        let (processors, origin) = (processors(scenario)?, free_address()?);
+        let processors = processors(scenario)?;
+        let origin = free_address()?;
         let origin_folder = folder.join("origin");
         fs::create_dir_all(&origin_folder)?;
         fs::rename(folder.join("files"), origin_folder.join("files"))?;
@@ -184,7 +185,8 @@ impl<'a> HttpTestbed<'a> {
 
     /// The settings of nginx as a cache of this size, without an access log.
     pub(super) fn cache_options(&self, cache_bytes: u64) -> CacheOptions {
-        let (origin, workers) = (self.origin, self.scenario.server_cores);
+        let origin = self.origin;
+        let workers = self.scenario.server_cores;
         let tls_folder = self.folder.clone();
         CacheOptions { origin, workers, cache_bytes, tls_folder, access_log: None }
     }

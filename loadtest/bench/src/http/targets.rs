@@ -22,10 +22,13 @@ pub fn evaluate(results: &HttpResults) -> Vec<Target> {
     };
     let p99_ratio = p99(Server::Shoal).zip(p99(Server::Nginx)).map(|(own, other)| own / other);
     let small = |rival| ratio(SMALL_BYTES, rival, |run| run.requests_per_core_s);
-    let (nginx, varnish) = (small(Server::Nginx), small(Server::Varnish));
+    let nginx = small(Server::Nginx);
+    let varnish = small(Server::Varnish);
     let large = |of| ratio(LARGE_BYTES, Server::Nginx, of);
-    let (core, rate) = (large(|run| run.gb_per_core_s), large(|run| run.gb_per_s));
-    let (miss, idle) = (miss_overhead_ms(results), idle_mib(results));
+    let core = large(|run| run.gb_per_core_s);
+    let rate = large(|run| run.gb_per_s);
+    let miss = miss_overhead_ms(results);
+    let idle = idle_mib(results);
     [
         ("1 KiB, requests per core relative to nginx", "", Higher, nginx, 1.0, 2.0),
         ("1 KiB, requests per core relative to Varnish", "", Higher, varnish, 1.0, 1.5),
@@ -41,7 +44,8 @@ pub fn evaluate(results: &HttpResults) -> Vec<Target> {
 
 fn miss_overhead_ms(results: &HttpResults) -> Option<f64> {
     let misses_for = |server| results.misses.iter().find(|misses| misses.server == server);
-    let (shoal, origin) = (misses_for(Some(Server::Shoal))?, misses_for(None)?);
+    let shoal = misses_for(Some(Server::Shoal))?;
+    let origin = misses_for(None)?;
     Some((shoal.p50_us as f64 - origin.p50_us as f64) / 1e3)
 }
 

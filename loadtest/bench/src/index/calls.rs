@@ -36,7 +36,8 @@ const UNKNOWN_OBJECTS: u64 = 1 << 48;
 impl IndexBench<'_> {
     /// Loads the records of `rounds`. The members take turns, each sending a full announcement.
     pub(super) async fn load(&self, rounds: Range<u64>) -> Load {
-        let (holdings, members) = (self.holdings, self.members.clone());
+        let holdings = self.holdings;
+        let members = self.members.clone();
         let records_before = holdings.records(rounds.start);
         let wanted = holdings.records(rounds.end) - records_before;
         log_progress(&format!("loading {wanted} records, {} per object", holdings.holders));
@@ -44,7 +45,8 @@ impl IndexBench<'_> {
         let watching = TaskGroup::new();
         watching.spawn(log_load_progress(Arc::clone(&acknowledged), wanted));
         let announce = move |_: usize, call: u64| {
-            let (number, batch) = (call % holdings.members, call / holdings.members);
+            let number = call % holdings.members;
+            let batch = call / holdings.members;
             let first = batch * CHANGES_MAX as u64;
             let end = holdings.records_of_member(&rounds).min(first + CHANGES_MAX as u64);
             let records = (first..end).map(|at| holdings.record(&rounds, number, at));
@@ -58,7 +60,8 @@ impl IndexBench<'_> {
             };
             (first < end).then(|| announced.boxed())
         };
-        let (in_flight, meter) = (self.scenario.in_flight, self.meter());
+        let in_flight = self.scenario.in_flight;
+        let meter = self.meter();
         let tally = run_workers(in_flight, self.scenario.load_limit, self.stop, announce).await;
         let cost = self.cost(&meter);
         watching.abort();
@@ -99,7 +102,9 @@ impl IndexBench<'_> {
     }
 
     async fn locate(&self, at: usize, in_flight: usize, units_per_call: usize) -> Option<Level> {
-        let (holdings, objects, members) = (self.holdings, self.objects(), self.members.clone());
+        let holdings = self.holdings;
+        let objects = self.objects();
+        let members = self.members.clone();
         let wanted = (holdings.holders as usize).min(HOLDERS_ANSWERED_MAX);
         let locate = move |worker: usize, call: u64| {
             let mut rng = Xoshiro256::new(holdings.seed, LOCATE_STREAM + call);
@@ -126,7 +131,8 @@ impl IndexBench<'_> {
         let mut levels = Vec::new();
         log_progress("leases");
         for in_flight in LEASES_IN_FLIGHT {
-            let (holdings, members) = (self.holdings, self.members.clone());
+            let holdings = self.holdings;
+            let members = self.members.clone();
             let unknown = UNKNOWN_OBJECTS * in_flight as u64;
             let lease = move |worker: usize, call: u64| {
                 let member = Arc::clone(members.get(worker));
@@ -154,9 +160,11 @@ impl IndexBench<'_> {
         if self.stop.is_cancelled() {
             return None;
         }
-        let (purges, sessions) = (self.scenario.purges, self.members.count());
+        let purges = self.scenario.purges;
+        let sessions = self.members.count();
         log_progress(&format!("{purges} purges with {sessions} sessions"));
-        let (holdings, objects) = (self.holdings, self.objects().max(1));
+        let holdings = self.holdings;
+        let objects = self.objects().max(1);
         // The first purge after a session has ended elsewhere waits for that lease to expire, so it
         // is not measured.
         let first = Arc::clone(self.members.get(0));
@@ -165,7 +173,8 @@ impl IndexBench<'_> {
         }
         let purge = move |_: usize, call: u64| {
             let number = Xoshiro256::new(holdings.seed, PURGE_STREAM + call).below(objects) as u64;
-            let (member, object) = (Arc::clone(&first), holdings.object(number));
+            let member = Arc::clone(&first);
+            let object = holdings.object(number);
             let purged = async move {
                 let purged =
                     wire::purge(member.channel_to(call as usize), member.id, &object).await;
@@ -181,7 +190,9 @@ impl IndexBench<'_> {
         let tally = run_workers(1, self.scenario.load_limit, self.stop, purge).await;
         let times = Times::from(&tally.latency);
         log_progress(&format!("p50 {} us, p99 {} us", times.p50_us, times.p99_us));
-        let (failures, failure, cost) = (tally.failures, tally.failure, self.cost(&meter));
+        let failures = tally.failures;
+        let failure = tally.failure;
+        let cost = self.cost(&meter);
         Some(Purges { sessions, times, failures, failure, cost })
     }
 }

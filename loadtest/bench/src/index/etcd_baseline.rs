@@ -76,7 +76,9 @@ struct EtcdBench<'a> {
 impl EtcdBench<'_> {
     /// Writes new records in transactions of `txn_ops` puts, or as single puts if `txn_ops` is 0.
     async fn puts(&mut self, in_flight: usize, txn_ops: usize) -> Option<Level> {
-        let (holdings, clients, records) = (self.holdings, self.etcd.clients.clone(), self.records);
+        let holdings = self.holdings;
+        let clients = self.etcd.clients.clone();
+        let records = self.records;
         let key = move |record: u64| {
             let object = holdings.object(record / holdings.holders);
             let holder = (record % holdings.holders).to_be_bytes();
@@ -102,7 +104,8 @@ impl EtcdBench<'_> {
     }
 
     async fn reads(&self, in_flight: usize, serializable: bool) -> Option<Level> {
-        let (holdings, clients) = (self.holdings, self.etcd.clients.clone());
+        let holdings = self.holdings;
+        let clients = self.etcd.clients.clone();
         let objects = usize::try_from(self.records / holdings.holders).unwrap_or(usize::MAX).max(1);
         let read = move |worker: usize, call: u64| {
             let client = clients[worker % clients.len()].clone();

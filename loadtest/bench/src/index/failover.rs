@@ -30,9 +30,10 @@ impl IndexBench<'_> {
             return Err(self.unhealthy(0, "a failover needs at least three super-nodes"));
         }
         log_progress(&format!("killing the leader {} times", self.scenario.kills));
-        let (mut acknowledged, mut rejoin_times) =
-            (LatencyHistogram::default(), LatencyHistogram::default());
-        let (mut each_ms, mut failures) = (Vec::new(), 0);
+        let mut acknowledged = LatencyHistogram::default();
+        let mut rejoin_times = LatencyHistogram::default();
+        let mut each_ms = Vec::new();
+        let mut failures = 0;
         for _ in 0..self.scenario.kills {
             if self.stop.is_cancelled() {
                 break;
@@ -64,7 +65,8 @@ impl IndexBench<'_> {
     /// Kills super-node number `leader`, and returns the time until the next acknowledged write.
     async fn kill(&mut self, leader: usize) -> Result<Option<Duration>> {
         let others: Vec<_> = (0..self.tier.super_nodes.len()).filter(|at| *at != leader).collect();
-        let (member, objects) = (self.members.get(1), [self.holdings.object(0)]);
+        let member = self.members.get(1);
+        let objects = [self.holdings.object(0)];
         let write = async |at| wire::announce(member.channel_to(at), member.id, &objects).await;
         // Open the connections before the kill.
         for &at in &others {

@@ -39,7 +39,8 @@ impl IndexBench<'_> {
         let data = &self.tier.super_nodes[at].data;
         wait_until_stable(data).await;
         // Files that snapshots share with the state are counted only once.
-        let (all, log) = (bytes_in(data), bytes_in(&data.join("raft/log")));
+        let all = bytes_in(data);
+        let log = bytes_in(&data.join("raft/log"));
         let folders = std::fs::read_dir(data.join("raft")).into_iter().flatten().flatten();
         let states = folders.filter(|it| it.file_name().to_string_lossy().starts_with("state"));
         let state: u64 = states.map(|entry| bytes_in(&entry.path())).sum();
@@ -77,7 +78,8 @@ impl IndexBench<'_> {
 
     /// The number of the leader that a majority of super-nodes agrees on.
     async fn leader(&self) -> Option<usize> {
-        let (mut ids, mut leaders) = (Vec::new(), Vec::new());
+        let mut ids = Vec::new();
+        let mut leaders = Vec::new();
         for at in 0..self.tier.super_nodes.len() {
             let (id, leader) =
                 wire::whois(self.members.get(0).channel_to(at)).await.unwrap_or_default();
@@ -101,7 +103,8 @@ impl IndexBench<'_> {
     /// that took.
     pub(super) async fn wait_until_writable(&self, at: usize) -> Result<Duration> {
         let clock = Clock::start();
-        let (member, object) = (self.members.get(0), self.holdings.object(0));
+        let member = self.members.get(0);
+        let object = self.holdings.object(0);
         let write = async || wire::announce(member.channel_to(at), member.id, &[object]).await;
         let wrote = retry(RETRY_INTERVAL, RESTART_DEADLINE, write).await;
         wrote.map_err(|error| self.unhealthy(at, &error.to_string()))?;
@@ -110,7 +113,8 @@ impl IndexBench<'_> {
 
     pub(super) fn unhealthy(&self, at: usize, reason: &str) -> anyhow::Error {
         let one = &self.tier.super_nodes[at];
-        let (name, log_tail) = (&one.facts.name, one.process.log_tail());
+        let name = &one.facts.name;
+        let log_tail = one.process.log_tail();
         anyhow!("{name} is not healthy: {reason}; its log ends:\n{log_tail}")
     }
 }
@@ -118,7 +122,8 @@ impl IndexBench<'_> {
 /// Waits until a folder's size stops changing.
 async fn wait_until_stable(folder: &Path) {
     let clock = Clock::start();
-    let (mut last_bytes, mut since) = (bytes_in(folder), Duration::ZERO);
+    let mut last_bytes = bytes_in(folder);
+    let mut since = Duration::ZERO;
     while clock.now() < STABLE_DEADLINE.min(since + STABLE_FOR) {
         tokio::time::sleep(POLL_INTERVAL).await;
         let now = bytes_in(folder);

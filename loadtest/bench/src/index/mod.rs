@@ -68,7 +68,9 @@ pub async fn bench(scenario: &IndexScenario, stop: &CancellationToken) -> Result
         single.grow(size, &mut results).await;
         single.stop().await;
     }
-    if let Some(program) = etcd.filter(|_| !stop.is_cancelled()) {
+    if let Some(program) = etcd
+        && !stop.is_cancelled()
+    {
         let measured = etcd_baseline::measure(scenario, &program, folder.join("etcd"), stop).await;
         results.etcd = ok_or_record(&mut results, "etcd", measured);
     }
@@ -191,7 +193,8 @@ impl<'a> IndexBench<'a> {
         let meter = self.meter();
         let tally = run_workers(in_flight, self.scenario.duration, self.stop, call).await;
         let level = Level::new(server, in_flight, units_per_call, tally, self.cost(&meter));
-        let (per_s, p99_us) = (level.per_s as u64, level.times.p99_us);
+        let per_s = level.per_s as u64;
+        let p99_us = level.times.p99_us;
         log_progress(&format!(
             "{server}, {in_flight} x {units_per_call} in flight: {per_s} per second, p99 \
              {p99_us} us"

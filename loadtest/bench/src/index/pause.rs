@@ -65,7 +65,8 @@ impl IndexBench<'_> {
             .zip(&before)
             .filter_map(|(now, then)| Some(now.as_ref()?.longest_since_us(then.as_ref()?)));
         let longest = longest.max();
-        let (times, apply_pause_us) = (Times::from(&probe.latency), longest.unwrap_or_default());
+        let times = Times::from(&probe.latency);
+        let apply_pause_us = longest.unwrap_or_default();
         log_progress(&format!(
             "{snapshots} snapshots, longest gap {} us, pause {apply_pause_us} us",
             times.max_us
@@ -84,7 +85,9 @@ impl IndexBench<'_> {
     /// Calls that re-announce existing objects, from members numbered `first` and up. They add log
     /// entries without growing the index.
     fn churn(&self, first: usize, changes: usize) -> impl CallFactory + use<> {
-        let (holdings, members, rounds) = (self.holdings, self.members.clone(), 0..self.rounds);
+        let holdings = self.holdings;
+        let members = self.members.clone();
+        let rounds = 0..self.rounds;
         let count = usize::try_from(holdings.records_of_member(&rounds)).unwrap_or(1);
         move |worker: usize, call: u64| {
             let number = first + worker;

@@ -192,12 +192,14 @@ impl Benchmark for IndexScenario {
         stop: &CancellationToken,
     ) -> anyhow::Result<BenchOutcome<IndexResults>> {
         let results = super::bench(self, stop).await?;
-        let (targets, failed) = (super::targets::evaluate(&results), !results.failures.is_empty());
+        let targets = super::targets::evaluate(&results);
+        let failed = !results.failures.is_empty();
         Ok(BenchOutcome { results, targets, interrupted: stop.is_cancelled(), failed })
     }
 
     fn sheet(report: &BenchReport<Self, IndexResults>) -> Sheet<'_> {
-        let (scenario, found) = (&report.scenario, &report.found);
+        let scenario = &report.scenario;
+        let found = &report.found;
         let security = if scenario.insecure { "plain text" } else { "mutual TLS" };
         let setting = format!(
             "{} super-nodes, {} members, {security}; {} cores, load {:.1} before; {:.0} s",
@@ -281,7 +283,7 @@ fn with_cost(name: &str, row: &impl Serialize, units: u64) -> Value {
     let mut row = serde_json::to_value(row).unwrap_or_default();
     row["name"] = name.into();
     for (key, cpu) in [("server_cpu", "server_cpu_ms"), ("client_cpu", "client_cpu_ms")] {
-        let cpu_ms = row["cost"][cpu].as_f64().filter(|_| units > 0);
+        let cpu_ms = if units > 0 { row["cost"][cpu].as_f64() } else { None };
         row[key] = cpu_ms.map(|ms| ms * 1e3 / units as f64).into();
     }
     row

@@ -99,7 +99,8 @@ pub fn evaluate(results: &IndexResults) -> Vec<Target> {
     // Use the largest index, which has several complete holders per object.
     let footprint = shoal.footprints.iter().max_by_key(|found| found.records);
     let state = footprint.map(|found| found.state_bytes_per_record);
-    let (changes, locates) = (changes_per_s(shoal), slowest_locates_per_s(shoal));
+    let changes = changes_per_s(shoal);
+    let locates = slowest_locates_per_s(shoal);
     let ratio = IndexRatios::from_results(results).changes_to_txns;
     [
         ("holder changes, durable", "/s", Higher, changes, 200_000.0, 1_000_000.0),

@@ -65,15 +65,20 @@ pub(super) async fn run_workers(
     stop: &CancellationToken,
     call: impl CallFactory,
 ) -> WorkerTotals {
-    let (clock, group) = (Clock::start(), TaskGroup::new());
-    let (sum, next) = (Arc::new(Mutex::new(WorkerTotals::default())), Arc::<AtomicU64>::default());
+    let clock = Clock::start();
+    let group = TaskGroup::new();
+    let sum = Arc::new(Mutex::new(WorkerTotals::default()));
+    let next = Arc::<AtomicU64>::default();
     for worker in 0..in_flight {
-        let (sum, next, stop, call) =
-            (Arc::clone(&sum), Arc::clone(&next), stop.clone(), call.clone());
+        let sum = Arc::clone(&sum);
+        let next = Arc::clone(&next);
+        let stop = stop.clone();
+        let call = call.clone();
         group.spawn(async move {
             let is_over = || clock.now() >= time || stop.is_cancelled();
             let mut tally = WorkerTotals::default();
-            let (mut number, mut in_a_row) = (next.fetch_add(1, Relaxed), 0);
+            let mut number = next.fetch_add(1, Relaxed);
+            let mut in_a_row = 0;
             while in_a_row < FAILURES_IN_A_ROW_MAX && !is_over() {
                 let begun = clock.now();
                 let Some(call) = call(worker, number) else { break };

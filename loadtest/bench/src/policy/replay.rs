@@ -68,7 +68,8 @@ pub fn summarize(trace: &[TraceRequest]) -> TraceShape {
     }
     let bytes = trace.iter().map(|request| request.bytes).fold(0, u64::saturating_add);
     let unique_bytes = sizes.values().copied().fold(0, u64::saturating_add);
-    let (requests, objects) = (trace.len() as u64, sizes.len() as u64);
+    let requests = trace.len() as u64;
+    let objects = sizes.len() as u64;
     TraceShape {
         requests,
         objects,

@@ -75,17 +75,21 @@ impl SwarmClients {
             let connection = netns::connect(host, to(host)).await;
             let connection =
                 connection.with_context(|| format!("no connection to {}", host.name))?;
-            let (node, zone) = (host.name.clone(), host.zone.unwrap_or_default());
+            let node = host.name.clone();
+            let zone = host.zone.unwrap_or_default();
             let get = SwarmDownload { node, zone, ..SwarmDownload::default() };
-            let (expected, progress) = (Arc::clone(expected), Arc::default());
+            let expected = Arc::clone(expected);
+            let progress = Arc::default();
             anyhow::Ok(SwarmClient { connection, expected, progress, get })
         });
         let clients = try_join_all(connect).await?;
         let progress = clients.iter().map(|client| Arc::clone(&client.progress)).collect();
-        let (barrier, tasks) = (watch::Sender::new(false), TaskGroup::new());
+        let barrier = watch::Sender::new(false);
+        let tasks = TaskGroup::new();
         let (done, gets) = mpsc::channel(clients.len());
         for client in clients {
-            let (done, barrier) = (done.clone(), barrier.subscribe());
+            let done = done.clone();
+            let barrier = barrier.subscribe();
             tasks.spawn(async move {
                 // The receiver may be gone, in which case the result is not needed.
                 drop(done.send(client.run(barrier, limit).await).await);

@@ -112,7 +112,8 @@ impl SwarmCluster {
                 Ok(())
             };
             retry(POLL_INTERVAL, READY_DEADLINE, sees_all).await.map_err(|_| {
-                let (name, log_tail) = (&member.host.name, member.process.log_tail());
+                let name = &member.host.name;
+                let log_tail = member.process.log_tail();
                 anyhow!("{name} does not see all other members; its log ends:\n{log_tail}")
             })?;
         }

@@ -63,8 +63,10 @@ async fn measure(scenario: &SwarmScenario, folder: &Path) -> Result<SwarmResults
     let mut cluster = SwarmCluster::start(scenario, folder).await?;
     let mut results = SwarmResults { ideal_ms: ms(scenario.ideal()), ..SwarmResults::default() };
     let before = cluster.snapshot_nodes().await;
-    let (other, client) = (cluster.other_cpu(), usage::read_process(std::process::id()).cpu);
-    let (entered, sent) = (cluster.lab.zone_ingress(), cluster.origin_sent());
+    let other = cluster.other_cpu();
+    let client = usage::read_process(std::process::id()).cpu;
+    let entered = cluster.lab.zone_ingress();
+    let sent = cluster.origin_sent();
     let mut waited = Duration::ZERO;
     for round in 0..scenario.rounds {
         waited += run_round(scenario, folder, round, &mut cluster, &mut results).await?;
@@ -136,7 +138,9 @@ async fn run_round(
         get.round = round;
         get.killed = results.killed.contains(&get.node);
         get.times_ideal = get.elapsed_ms as f64 / 1e3 / scenario.ideal().as_secs_f64();
-        if let Some(why) = get.failure.as_ref().filter(|_| !get.killed) {
+        if let Some(why) = get.failure.as_ref()
+            && !get.killed
+        {
             log_progress(&format!("{}: {why}", get.node));
         }
         results.gets.push(get);
@@ -182,7 +186,8 @@ fn link_utilization(
 ) -> Vec<LinkUtilization> {
     let bytes_per_s = scenario.rate_bits_per_s as f64 / 8.0 * f64::from(scenario.nodes);
     let uses = carried.iter().zip(carried.iter().skip(1)).map(|(before, after)| {
-        let (from, until) = (before.0, after.0);
+        let from = before.0;
+        let until = after.0;
         let capacity_bytes = bytes_per_s * until.saturating_sub(from).as_secs_f64();
         let share = |then: u64, now: u64| now.saturating_sub(then) as f64 / capacity_bytes.max(1.0);
         LinkUtilization {

@@ -158,12 +158,14 @@ impl Benchmark for SwarmScenario {
     ) -> anyhow::Result<BenchOutcome<Self::Measurements>> {
         let results = super::bench(self, stop).await?;
         let targets = super::targets::evaluate(&results, self.link_limit().is_some());
-        let (interrupted, failed) = (results.interrupted, results.failed > 0);
+        let interrupted = results.interrupted;
+        let failed = results.failed > 0;
         Ok(BenchOutcome { results: Results { results }, targets, interrupted, failed })
     }
 
     fn sheet(report: &BenchReport<Self, Self::Measurements>) -> Sheet<'_> {
-        let (scenario, results) = (&report.scenario, &report.found.results);
+        let scenario = &report.scenario;
+        let results = &report.found.results;
         let security = if scenario.insecure { "plain text" } else { "mutual TLS" };
         let links = match scenario.link_limit() {
             Some(bits_per_s) => format!("at {} Mbit/s each way", bits_per_s as f64 / 1e6),

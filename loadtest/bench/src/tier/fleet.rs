@@ -198,7 +198,8 @@ impl NodeFleet {
     }
 
     fn create(&mut self, at: usize) -> Result<Arc<FleetNode>> {
-        let (name, id) = (format!("shoal-nodes-{at:05}"), self.ids.next_u64() | 1);
+        let name = format!("shoal-nodes-{at:05}");
+        let id = self.ids.next_u64() | 1;
         let security = match &self.authority {
             Some((authority, folder)) => {
                 Security::from_files(&authority.issue(folder.path(), &name)?)?
@@ -313,8 +314,11 @@ impl FleetNode {
 
     /// Keeps a session open, reconnecting as needed, until the future is dropped.
     async fn run(self: Arc<Self>) {
-        let (first, count) = (self.super_node_index.load(Relaxed), self.shared.super_nodes.len());
-        let (mut lease, mut failures, mut backoff) = (None, 0_usize, ROUND_BACKOFF);
+        let first = self.super_node_index.load(Relaxed);
+        let count = self.shared.super_nodes.len();
+        let mut lease = None;
+        let mut failures = 0_usize;
+        let mut backoff = ROUND_BACKOFF;
         loop {
             let (status, tries_next) = match self.open_session(&mut lease).await {
                 Err(SessionOpenError::Busy(status)) => (status, false),
@@ -395,7 +399,8 @@ impl FleetNode {
         session: FleetSession,
         lease: &mut Option<Duration>,
     ) -> Result<(), Status> {
-        let (FleetSession { up, mut down, welcome }, clock) = (session, self.shared.clock);
+        let FleetSession { up, mut down, welcome } = session;
+        let clock = self.shared.clock;
         let lease_time = Duration::from_millis(welcome.lease_ms.into());
         let mut beat = tokio::time::interval(Duration::from_millis(welcome.heartbeat_ms.into()));
         let mut unanswered: VecDeque<(u64, Duration)> = VecDeque::new();
@@ -484,10 +489,12 @@ mod tests {
         let socket = tokio::net::TcpSocket::new_v4().unwrap();
         socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
         let super_nodes = vec![(socket.local_addr().unwrap().to_string(), "super-0".to_owned())];
-        let (cluster_id, stats) = ("test".to_owned(), Mutex::default());
+        let cluster_id = "test".to_owned();
+        let stats = Mutex::default();
         let shared =
             Arc::new(FleetShared { super_nodes, cluster_id, clock: Clock::start(), stats });
-        let (nodes, ids) = (Vec::new(), Xoshiro256::new(1, ID_STREAM));
+        let nodes = Vec::new();
+        let ids = Xoshiro256::new(1, ID_STREAM);
         let mut fleet = NodeFleet { nodes, shared, authority: None, ids, group: TaskGroup::new() };
         assert!(fleet.grow(1, None, Duration::from_secs(1)).await.is_err());
         assert!(fleet.take_stats().broken > 0);

@@ -46,7 +46,8 @@ impl ApplyPauses {
             return self.longest_us;
         }
         // Buckets are cumulative.
-        let (mut longest, mut counted) = (0, 0);
+        let mut longest = 0;
+        let mut counted = 0;
         for (bound, count) in &self.at_most_us {
             let old = before.at_most_us.get(bound).copied().unwrap_or_default();
             let new = count.saturating_sub(old);
@@ -82,7 +83,8 @@ mod tests {
 
     #[test]
     fn new_maximum_pause_is_exact() {
-        let (before, after) = (pauses([5, 6, 6], "0.0101"), pauses([7, 8, 9], "0.1234"));
+        let before = pauses([5, 6, 6], "0.0101");
+        let after = pauses([7, 8, 9], "0.1234");
         assert_eq!(after.longest_since_us(&before), 123_400);
     }
 

@@ -112,7 +112,8 @@ pub async fn acquire(
     node_id: u64,
     object: &BenchObject,
 ) -> Result<AcquireAnswer, RpcError> {
-    let (key, site) = (Bytes::copy_from_slice(&object.key), SITE.to_owned());
+    let key = Bytes::copy_from_slice(&object.key);
+    let site = SITE.to_owned();
     let request = v1::AcquireRequest { key, site, node_id, ..Default::default() };
     let reply = with_deadline(WRITE_DEADLINE, client(channel).acquire(request)).await?;
     Ok(match reply.answer {

@@ -129,7 +129,8 @@ async fn upload(
         prefetches: mpsc::channel(1).0,
         sealer: Sealer::new(&SECRET),
     };
-    let (fills, transfer) = (Arc::<Fills>::default(), TransferMetrics::new(&metrics)?);
+    let fills = Arc::<Fills>::default();
+    let transfer = TransferMetrics::new(&metrics)?;
     let service = PeerService::new(NodeId(1), store, fills, copy_requests, transfer);
     let (peer, lanes) = service.into_servers();
     let listener = TcpListener::bind("127.0.0.1:0").await?;
@@ -180,7 +181,8 @@ async fn download(
     object: ObjectId,
     print_line: &impl Fn(Value),
 ) -> Result<()> {
-    let (security, metrics) = (issue_identity(args, DOWNLOADER)?, Metrics::new()?);
+    let security = issue_identity(args, DOWNLOADER)?;
+    let metrics = Metrics::new()?;
     let transfer = TransferMetrics::new(&metrics)?;
     let peers = Peers::new(Channels::new(security.clone()), Sealer::new(&SECRET), transfer);
     let peers = match args.way {
@@ -205,12 +207,14 @@ async fn download(
         anyhow::Ok(bytes)
     };
     pull(0).await?;
-    let (clock, before) = (Clock::start(), usage::read_process(std::process::id()).cpu);
+    let clock = Clock::start();
+    let before = usage::read_process(std::process::id()).cpu;
     print_line(serde_json::to_value(DownloaderReady {})?);
     // Cycle through the object's chunks, `in_flight` at a time, until `size` bytes have arrived.
     let mut chunks = (0..manifest.chunk_count()).cycle();
     let mut pulls = FuturesUnordered::new();
-    let (chunk_bytes, mut bytes) = (u64::from(args.chunk), 0);
+    let chunk_bytes = u64::from(args.chunk);
+    let mut bytes = 0;
     loop {
         while pulls.len() < args.in_flight && bytes + pulls.len() as u64 * chunk_bytes < args.size {
             pulls.extend(chunks.next().map(&pull));

@@ -85,7 +85,8 @@ async fn run_transfer(
     let before = usage::read_process(uploader.pid());
     let limit = Duration::from_secs(scenario.size_bytes / BYTES_PER_S_MIN) + TIMEOUT_SLACK;
     let summary: DownloadSummary = downloader.read_json_line(limit).await?;
-    let (up, down) = (usage::read_process(uploader.pid()), usage::read_process(downloader.pid()));
+    let up = usage::read_process(uploader.pid());
+    let down = usage::read_process(downloader.pid());
     let gb = summary.bytes as f64 / 1e9;
     Ok(TransferRun {
         round: 0,

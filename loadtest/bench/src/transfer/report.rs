@@ -82,7 +82,8 @@ impl Benchmark for TransferScenario {
     }
 
     fn sheet(report: &BenchReport<Self, Self::Measurements>) -> Sheet<'_> {
-        let (scenario, results) = (&report.scenario, &report.found.results);
+        let scenario = &report.scenario;
+        let results = &report.found.results;
         let setting = format!(
             "{} from one member to another, {} rounds, chunks of {}, {} in flight, mutual TLS; {} cores",
             show_bytes(scenario.size_bytes),

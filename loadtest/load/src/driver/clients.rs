@@ -74,7 +74,8 @@ impl EdgeClients {
     /// # Errors
     /// When there are no certificates to trust.
     pub(super) fn new(protocol: &Protocol, needs_tls: bool) -> Result<Self> {
-        let (tls, protocol) = (tls_config(protocol, needs_tls)?, protocol.clone());
+        let tls = tls_config(protocol, needs_tls)?;
+        let protocol = protocol.clone();
         Ok(Self { tls, protocol, clients: Arc::default(), served: Arc::default() })
     }
 
@@ -88,9 +89,11 @@ impl EdgeClients {
 
     /// Creates a client for one address.
     pub(super) fn client(&self, url: &EdgeUrl, http2: bool) -> HttpClient {
-        let (to, served) = (url.authority().to_owned(), Arc::clone(&self.served));
+        let to = url.authority().to_owned();
+        let served = Arc::clone(&self.served);
         let connector = service_fn(move |_: Uri| {
-            let (to, served) = (to.clone(), Arc::clone(&served));
+            let to = to.clone();
+            let served = Arc::clone(&served);
             async move {
                 let stream = TcpStream::connect(to);
                 let stream = tokio::time::timeout(CONNECT_TIMEOUT, stream).await??;

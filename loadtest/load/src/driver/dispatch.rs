@@ -46,10 +46,13 @@ impl LoadRun {
         workload: Workload,
         requests: &TaskGroup,
     ) -> io::Result<()> {
-        let (run, requests, runtime) = (Arc::clone(self), requests.clone(), Handle::current());
+        let run = Arc::clone(self);
+        let requests = requests.clone();
+        let runtime = Handle::current();
         let keep_time = move || {
             let _runtime_guard = runtime.enter();
-            let (in_flight_max, stop) = (run.scenario.load.in_flight_max, &run.signals.stop);
+            let in_flight_max = run.scenario.load.in_flight_max;
+            let stop = &run.signals.stop;
             let in_flight = Arc::new(Semaphore::new(in_flight_max));
             for due in workload {
                 run.sleep_until(due.at);
@@ -101,14 +104,17 @@ impl LoadRun {
         clients: usize,
         requests: &TaskGroup,
     ) {
-        let (load, all) = (&self.scenario.load, Arc::new(Mutex::new(workload)));
+        let load = &self.scenario.load;
+        let all = Arc::new(Mutex::new(workload));
         // The channel closes when all clients have exited, which happens early only at the end of a
         // trace.
         let (alive, mut all_exited) = mpsc::channel::<()>(1);
         let own = |number: &usize| load.share.is_none_or(|share| share.contains(*number as u64));
         let own = (0..clients).filter(own).count();
         for _ in 0..own {
-            let (run, all, alive_guard) = (Arc::clone(self), Arc::clone(&all), alive.clone());
+            let run = Arc::clone(self);
+            let all = Arc::clone(&all);
+            let alive_guard = alive.clone();
             requests.spawn(async move {
                 while !run.signals.stop.is_cancelled()
                     && run.clock.now() < run.scenario.load.duration

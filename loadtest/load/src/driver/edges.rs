@@ -34,7 +34,8 @@ pub(super) struct EdgeListChange {
 impl EdgeList {
     /// Replaces the listed edges with `list` at time `now`.
     pub(super) fn update(&mut self, list: &[EdgeUrl], now: Duration) -> EdgeListChange {
-        let (mut listed, mut change) = (Vec::new(), EdgeListChange::default());
+        let mut listed = Vec::new();
+        let mut change = EdgeListChange::default();
         for url in list {
             match self.find_or_insert(url) {
                 Some(number) if listed.contains(&number) => {}

@@ -29,7 +29,8 @@ pub(super) async fn read(path: &Path) -> Result<Vec<EdgeUrl>> {
 
 /// Like [`read`], but accepts an empty list.
 async fn load(path: &Path) -> Result<Vec<EdgeUrl>> {
-    let (name, path) = (path.display(), path.to_owned());
+    let name = path.display();
+    let path = path.to_owned();
     let bytes = tokio::task::spawn_blocking(move || input::read_bytes(&path, EDGES_FILE_MAX_BYTES));
     let bytes = bytes.await?.map_err(|error| {
         anyhow!("--edges-file {name}: {error}; write one URL per line to it before the run")
@@ -50,7 +51,8 @@ fn parse(text: &str) -> Result<Vec<EdgeUrl>, (usize, String)> {
 /// Polls the file until the task is aborted. An invalid list is reported once and ignored. An empty
 /// list is ignored, because the file is probably being rewritten.
 pub(super) async fn watch(path: PathBuf, run: Arc<LoadRun>, progress: ProgressDisplay) {
-    let (mut last_message, mut last) = (String::new(), Vec::<EdgeUrl>::new());
+    let mut last_message = String::new();
+    let mut last = Vec::<EdgeUrl>::new();
     loop {
         tokio::time::sleep(EDGES_POLL).await;
         let message = match load(&path).await {

@@ -56,7 +56,8 @@ pub(super) struct RunLedger {
 impl RunLedger {
     /// An empty ledger. With `down_grace`, failures wait that long before they are classified.
     pub(super) fn new(down_grace: Option<Duration>) -> Self {
-        let (recorder, edges) = (SampleRecorder::default(), EdgeList::default());
+        let recorder = SampleRecorder::default();
+        let edges = EdgeList::default();
         Self { recorder, edges, pending: PendingFailures::new(down_grace), sent: 0, held_back: 0 }
     }
 

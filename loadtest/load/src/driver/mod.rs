@@ -156,16 +156,19 @@ pub async fn drive(scenario: &RunScenario, signals: &Signals) -> Result<LoadOutc
     let uploads_before = uploads::read(&scenario.edges).await;
     let (run, trace) = LoadRun::prepare(scenario, signals).await?;
     let started_unix_ms = clock::wall_unix_ms();
-    let (purging, load_finished) = (TaskGroup::new(), CancellationToken::new());
+    let purging = TaskGroup::new();
+    let load_finished = CancellationToken::new();
     if scenario.worker.is_some() {
         signals.end_with_parent()?;
     }
     if let Some(purger) = Purger::new(&run)? {
         purging.spawn(purger.run(load_finished.clone()));
     }
-    let (watchers, progress) = (TaskGroup::new(), ProgressDisplay::new(scenario));
+    let watchers = TaskGroup::new();
+    let progress = ProgressDisplay::new(scenario);
     run.start_watchers(&watchers, &progress);
-    let (cpu, machine) = (usage::read_process(std::process::id()).cpu, usage::machine_ticks());
+    let cpu = usage::read_process(std::process::id()).cpu;
+    let machine = usage::machine_ticks();
     let requests = TaskGroup::new();
     let workload = Workload::new(scenario, Arc::clone(&run.catalog), trace.clone());
     run.send_all(workload, &requests).await?;
@@ -193,7 +196,8 @@ pub async fn drive(scenario: &RunScenario, signals: &Signals) -> Result<LoadOutc
     let uploads_after = uploads::read(&scenario.edges).await;
     let uploads = uploads_before.zip(uploads_after).filter(|(before, _)| !before.is_empty());
     let ledger = run.ledger.lock();
-    let (recorder, sent) = (ledger.recorder.clone(), ledger.sent);
+    let recorder = ledger.recorder.clone();
+    let sent = ledger.sent;
     Ok(LoadOutcome {
         sums_version: merge::SUMS_VERSION,
         words: redacted_args().skip(2).collect(),
@@ -289,7 +293,8 @@ impl LoadRun {
         let known =
             origin_versions.filter_map(|(path, version)| Some((catalog.number(path)?, *version)));
         let versions = VersionTracker::new(known, scenario.purges.purge_every.is_some());
-        let (ledger, clock) = (RunLedger::new(scenario.edges.edge_down_grace), Clock::start());
+        let ledger = RunLedger::new(scenario.edges.edge_down_grace);
+        let clock = Clock::start();
         let run = Self {
             scenario: scenario.clone(),
             content: ContentGenerator::new(scenario.load.catalog.content_seed),

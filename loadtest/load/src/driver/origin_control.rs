@@ -48,7 +48,9 @@ impl OriginControl {
     /// # Errors
     /// When the origin does not answer in time, or its answer is not a counters document.
     pub(super) async fn new(url: &EdgeUrl, client: HttpClient) -> Result<Self> {
-        let (url, before, traffic) = (url.clone(), StatsDocument::default(), Mutex::default());
+        let url = url.clone();
+        let before = StatsDocument::default();
+        let traffic = Mutex::default();
         let mut origin = Self { url, client, before, traffic };
         origin.before = origin.read_counts().await?;
         Ok(origin)

@@ -58,7 +58,8 @@ pub(super) struct RecentFailure {
 
 impl From<FailedRequest> for RecentFailure {
     fn from(example: FailedRequest) -> Self {
-        let (at_ms, failure) = (ms(example.at), example.failure);
+        let at_ms = ms(example.at);
+        let failure = example.failure;
         Self { at_ms, kind: failure.kind, detail: failure.detail }
     }
 }
@@ -141,7 +142,8 @@ impl ProgressDisplay {
                 }
                 Self::Lines => self.note(&rates.line(now, &live)),
                 Self::Json | Self::Parent => {
-                    let (at_ms, at_unix_ms) = (ms(now), wall_unix_ms());
+                    let at_ms = ms(now);
+                    let at_unix_ms = wall_unix_ms();
                     let line =
                         ProgressLine { at_ms, at_unix_ms, live, failures: source.take_failures() };
                     self.note(&serde_json::to_string(&line).unwrap_or_default());

@@ -53,7 +53,8 @@ impl Purger {
     /// # Errors
     /// When the token cannot be read.
     pub(super) fn new(run: &Arc<LoadRun>) -> Result<Option<Self>> {
-        let (purges, first) = (&run.scenario.purges, run.ledger.lock().edges.pick(0));
+        let purges = &run.scenario.purges;
+        let first = run.ledger.lock().edges.pick(0);
         let Some((every, (_, edge))) = purges.purge_every.zip(first) else { return Ok(None) };
         let host = run.scenario.edges.host.as_deref().unwrap_or(edge.authority());
         Ok(Some(Self {
@@ -86,7 +87,8 @@ impl Purger {
     /// error.
     async fn purge(&self, number: usize, object: usize) -> Result<Duration, String> {
         let LoadRun { catalog, versions, origin, clock, .. } = &*self.run;
-        let (path, version) = (catalog.path(object), versions.raise(object));
+        let path = catalog.path(object);
+        let version = versions.raise(object);
         if let Some(origin) = origin {
             origin.set_version(&path, version).await?;
         }
@@ -108,9 +110,11 @@ impl Purger {
     }
 
     async fn call(&self, admin: &EdgeUrl, body: &Value) -> Result<(), String> {
-        let (path, token) = ("/v1/purge".to_owned(), self.token.clone());
+        let path = "/v1/purge".to_owned();
+        let token = self.token.clone();
         let request = ControlRequest { method: Method::POST, path, body: body.clone(), token };
-        let (address, trust) = (admin.to_string(), self.run.scenario.edges.trust());
+        let address = admin.to_string();
+        let trust = self.run.scenario.edges.trust();
         let answer = client::call((&address, &trust), request, PURGE_TIMEOUT).await;
         let (status, body) = answer.map_err(|error| error.to_string())?;
         check_acknowledged(status, &body)

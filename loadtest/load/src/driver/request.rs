@@ -55,7 +55,8 @@ impl LoadRun {
 
     /// Sends one request and verifies its reply.
     async fn request(&self, due: ScheduledRequest, edge: usize, url: &EdgeUrl) -> RequestSample {
-        let (window, sent) = (self.versions.window(due.object), self.clock.now());
+        let window = self.versions.window(due.object);
+        let sent = self.clock.now();
         // Declared outside the timed future, so that a timeout keeps the partial results.
         let mut sample = RequestSample {
             edge,
@@ -113,7 +114,8 @@ impl LoadRun {
         sample.audited = window.is_some_and(|window| window.purged);
         let text = |name| response.headers().get(name).and_then(|value| value.to_str().ok());
         let now = window.map(|window| self.versions.widened(due.object, window));
-        let (etag, content_range) = (text(header::ETAG), text(header::CONTENT_RANGE));
+        let etag = text(header::ETAG);
+        let content_range = text(header::CONTENT_RANGE);
         let head = ReceivedHead { status: response.status(), etag, content_range };
         let expected = expectation.check_head(head, now)?;
         *version = Some(expected.version);

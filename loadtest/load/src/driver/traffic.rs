@@ -37,7 +37,8 @@ mod tests {
     #[test]
     fn counts_are_interpolated_linearly_between_readings() {
         let reading = |second| {
-            let (at, requests) = (Duration::from_secs(second), second * 10);
+            let at = Duration::from_secs(second);
+            let requests = second * 10;
             TrafficReading { at, requests, body_bytes: requests * 100 }
         };
         let readings = [1, 2, 6].map(reading);

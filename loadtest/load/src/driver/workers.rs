@@ -52,7 +52,8 @@ pub async fn drive(
         (1..=count).map(|number| LoadWorker::start(folder.path(), number, count)).collect();
     let mut workers = workers?;
     drop(writeln!(stderr(), "{count} processes share the load"));
-    let (watchers, progress) = (TaskGroup::new(), ProgressDisplay::new(scenario));
+    let watchers = TaskGroup::new();
+    let progress = ProgressDisplay::new(scenario);
     let worker_progress = Arc::new(WorkerProgress::new(workers.len()));
     for (number, worker) in workers.iter_mut().enumerate() {
         // All workers print the same notes, so show only the first worker's.

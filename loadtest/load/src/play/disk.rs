@@ -30,7 +30,8 @@ pub(super) struct FillableDisk {
 impl FillableDisk {
     /// Mounts a tmpfs of `bytes` over `folder`.
     pub(super) async fn mount(folder: &Path, bytes: u64, log: &Path) -> Result<Self> {
-        let (path, size) = (folder.display().to_string(), bytes.to_string());
+        let path = folder.display().to_string();
+        let size = bytes.to_string();
         let args = ["--mount", "sh", "-ec", SCRIPT, "sh", &path, &size];
         let holder = ManagedProcess::start("disk", Path::new("unshare"), &args, log, true);
         let mut holder = holder.context("no program `unshare`; install util-linux")?;

@@ -60,7 +60,8 @@ impl PlayCluster {
         clock: Clock,
         load_finished: CancellationToken,
     ) -> Vec<FaultMark> {
-        let (marks, active) = (Vec::new(), Vec::new());
+        let marks = Vec::new();
+        let active = Vec::new();
         let mut injector = FaultInjector { cluster: self, clock, load_finished, marks, active };
         let mut remaining = faults.iter().peekable();
         loop {
@@ -198,14 +199,17 @@ impl PlayCluster {
 
 impl FaultInjector<'_> {
     fn mark(&mut self, at: Duration, until: Option<Duration>, what: Result<String>) {
-        let (done, until_ms) = (what.is_ok(), until.map(ms));
+        let done = what.is_ok();
+        let until_ms = until.map(ms);
         let what = what.unwrap_or_else(|why| format!("{why:#}"));
         self.marks.push(FaultMark { at_ms: ms(at), until_ms, what, done });
     }
 
     async fn start_fault(&mut self, fault: &ScenarioFault) {
         let done = self.inject(fault).await;
-        let (kind, mark, now) = (fault.kind, self.marks.len(), self.clock.now());
+        let kind = fault.kind;
+        let mark = self.marks.len();
+        let now = self.clock.now();
         match done {
             Ok(Some((what, names))) => {
                 // A fault that started late, because an earlier one was slow, still lasts its full
@@ -224,8 +228,8 @@ impl FaultInjector<'_> {
     async fn inject(&mut self, fault: &ScenarioFault) -> Result<Option<(String, Vec<String>)>> {
         let ScenarioFault { latency_ms, status, share_pct, .. } = fault;
         let names = self.resolve_members(&fault.members).await?;
-        let (all, led) =
-            (names.join(", "), leader_note(fault.members.iter().any(|it| it == "leader")));
+        let all = names.join(", ");
+        let led = leader_note(fault.members.iter().any(|it| it == "leader"));
         let what = match fault.kind {
             FaultKind::Kill => {
                 self.cluster.signal(&names, Signal::KILL).await?;
@@ -327,7 +331,8 @@ impl FaultInjector<'_> {
             let leader = self.cluster.leader().await.ok();
             let follower = remaining.iter().position(|name| Some(name) != leader.as_ref());
             let name = remaining.remove(follower.unwrap_or(0));
-            let (at, led) = (self.clock.now(), leader_note(leader.as_ref() == Some(&name)));
+            let at = self.clock.now();
+            let led = leader_note(leader.as_ref() == Some(&name));
             let what = match &self.cluster.next {
                 Some((_, version)) => format!("upgraded {name}{led} to {version}"),
                 None => format!("restarted {name}{led}"),

@@ -104,7 +104,8 @@ impl PlayMember {
             return Ok(());
         }
         self.stop().await;
-        let (data, log) = (self.folder.join("data"), self.folder.join("disk.log"));
+        let data = self.folder.join("data");
+        let log = self.folder.join("disk.log");
         let disk = FillableDisk::mount(&data, bytes, &log).await;
         self.disk = Some(disk.with_context(|| format!("{}: no disk of its own", self.name))?);
         self.start(program)?;

@@ -30,7 +30,8 @@ pub fn read_process(pid: u32) -> ResourceUsage {
 
 fn try_read(pid: u32) -> ProcResult<ResourceUsage> {
     let process = Process::new(pid as i32)?;
-    let (stat, status) = (process.stat()?, process.status()?);
+    let stat = process.stat()?;
+    let status = process.status()?;
     let bytes = |kib: Option<u64>| kib.unwrap_or_default() * 1024;
     Ok(ResourceUsage {
         cpu: Duration::from_millis((stat.utime + stat.stime) * 1_000 / ticks_per_second()),

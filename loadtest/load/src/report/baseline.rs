@@ -169,8 +169,8 @@ impl Baseline {
             other => other.as_f64().map_or_else(|| other.to_string(), |value| value.to_string()),
         };
         let difference = |(key, name, absent): (&str, &str, &str)| {
-            let (before, now) =
-                (setting(&self.scenario, key, absent), setting(&now["scenario"], key, absent));
+            let before = setting(&self.scenario, key, absent);
+            let now = setting(&now["scenario"], key, absent);
             (before != now).then(|| format!("{name}: {before} before, {now} now"))
         };
         Comparison {

@@ -269,7 +269,8 @@ impl RunReport {
         let mut reported = scenario.clone();
         reported.load.catalog.objects = catalog.count();
         let per_s = |amount: u64| amount as f64 / elapsed.as_secs_f64().max(1e-6);
-        let (verified, bytes) = (recorder.verified, recorder.received_bytes);
+        let verified = recorder.verified;
+        let bytes = recorder.received_bytes;
         let edges = outcome.edges.iter().enumerate().map(|(number, edge)| EdgeReport {
             edge: edge.to_string(),
             requests: recorder.edges.get(number).copied().unwrap_or_default(),

@@ -38,7 +38,8 @@ impl GeneratorStats {
     /// Computes the figures for a run.
     pub fn new(outcome: &LoadOutcome) -> Self {
         let LoadOutcome { recorder, elapsed, cpu, .. } = outcome;
-        let (lag, latency) = (&recorder.send_lag, &recorder.latency);
+        let lag = &recorder.send_lag;
+        let latency = &recorder.latency;
         let late = is_late(lag.mean_us(), latency.mean_us())
             || is_late(lag.quantile_us(0.99) as f64, latency.quantile_us(0.99) as f64);
         let cpu_us_per = |count| cpu.as_secs_f64() * 1e6 / count as f64;

@@ -61,8 +61,10 @@ impl Sheet<'_> {
         // A time after `DATE_MAX` is shown as the epoch.
         let since = if since > DATE_MAX { Duration::ZERO } else { since };
         let date = httpdate::fmt_http_date(SystemTime::UNIX_EPOCH + since);
-        let parts =
-            [Some(paragraph("lead", self.about)).filter(|_| !self.about.is_empty()), verdict];
+        let parts = [
+            if self.about.is_empty() { None } else { Some(paragraph("lead", self.about)) },
+            verdict,
+        ];
         let top: String = parts.into_iter().flatten().chain(warnings).chain(problems).collect();
         format!(
             "{top}<ul class=\"says\">{findings}</ul><dl class=\"tiles\">{tiles}</dl>{}<p class=\"dim\">Made at \

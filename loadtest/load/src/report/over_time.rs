@@ -61,7 +61,8 @@ impl IntervalReport {
     /// Percentage of the bytes that did not come from the origin; `None` if unknown or nothing was
     /// received.
     pub fn offload_pct(&self) -> Option<f64> {
-        let (origin_bytes, all) = (self.origin_bytes?, self.bytes() as f64);
+        let origin_bytes = self.origin_bytes?;
+        let all = self.bytes() as f64;
         (all > 0.0).then(|| (100.0 * (1.0 - origin_bytes / all)).max(0.0))
     }
 

@@ -319,7 +319,8 @@ impl RunReport {
              bytes/unique: origin_ratio | offload (bytes): offload_bytes_pct | \
              offload (requests): offload_requests_pct | at once: concurrency_max";
         let worst = origin.worst_object.as_ref().map(|worst| {
-            let (bytes, size) = (show_bytes(worst.origin_bytes), show_bytes(worst.size_bytes));
+            let bytes = show_bytes(worst.origin_bytes);
+            let size = show_bytes(worst.size_bytes);
             format!(
                 "most for one object: {bytes} of {size} ({:.2} times) for {}",
                 worst.ratio, worst.path
@@ -337,7 +338,8 @@ impl RunReport {
 
     fn uploads(&self) -> ReportSection {
         let uploads = self.uploads.iter().map(|uploads| {
-            let (nodes, bytes) = (uploads.bytes.len(), show_bytes(uploads.bytes.iter().sum()));
+            let nodes = uploads.bytes.len();
+            let bytes = show_bytes(uploads.bytes.iter().sum());
             let busiest =
                 uploads.busiest_by_mean.map_or("-".to_owned(), |ratio| format!("{ratio:.3}"));
             format!("{bytes} from {nodes} nodes; the busiest sent {busiest} times the mean")
@@ -378,7 +380,8 @@ fn comparison(comparison: &Comparison) -> ReportSection {
     };
     let row = |row: &ComparedFigure| {
         let ratio = row.ratio.map_or("-".to_owned(), |ratio| format!("{ratio:.2}"));
-        let (before, now) = (figure(row, row.before), figure(row, row.now));
+        let before = figure(row, row.before);
+        let now = figure(row, row.now);
         vec![row.what.to_owned(), before, now, ratio, <&str>::from(row.change).to_owned()]
     };
     let command = comparison.command.iter().map(|command| format!("Made by: {command}"));

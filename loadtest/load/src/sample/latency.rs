@@ -147,7 +147,8 @@ mod tests {
 
     #[test]
     fn absorb_merges_two_histograms() {
-        let (mut one, mut two) = (LatencyHistogram::default(), LatencyHistogram::default());
+        let mut one = LatencyHistogram::default();
+        let mut two = LatencyHistogram::default();
         one.record(Duration::from_millis(1));
         two.record(Duration::from_millis(9));
         one.absorb(&two);

@@ -109,7 +109,8 @@ impl SampleRecorder {
             None => self.record_verified(&sample),
             Some(_) if abandoned => {}
             Some(failure) => {
-                let (edge, object) = (Some(sample.edge), sample.object);
+                let edge = Some(sample.edge);
+                let object = sample.object;
                 self.record_failure(FailedRequest { edge, object, at: sample.finished, failure });
             }
         }

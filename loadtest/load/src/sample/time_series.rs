@@ -174,7 +174,8 @@ fn bucket(us: u64) -> u16 {
 
 /// The upper bound of a bucket.
 fn bucket_upper_bound_us(bucket: u16) -> u64 {
-    let (octave, low) = (bucket >> BUCKET_BITS, u64::from(bucket & ((1 << BUCKET_BITS) - 1)));
+    let octave = bucket >> BUCKET_BITS;
+    let low = u64::from(bucket & ((1 << BUCKET_BITS) - 1));
     match octave {
         0 => low,
         // Shift in 128 bits, because the last bucket ends at `u64::MAX`.

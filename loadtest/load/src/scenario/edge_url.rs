@@ -35,8 +35,8 @@ impl FromStr for EdgeUrl {
         let authority =
             uri.authority().filter(|it| !it.host().is_empty() && !it.as_str().contains('@'));
         let authority = authority.ok_or_else(malformed)?;
-        let (scheme, host) =
-            (uri.scheme_str().unwrap_or_default(), authority.host().to_ascii_lowercase());
+        let scheme = uri.scheme_str().unwrap_or_default();
+        let host = authority.host().to_ascii_lowercase();
         Ok(Self(format!("{scheme}://{host}:{}", authority.port_u16().unwrap_or(port))))
     }
 }

@@ -75,7 +75,8 @@ impl FromStr for Share {
     fn from_str(text: &str) -> Result<Self, String> {
         let read = || {
             let (number, of) = text.split_once('/')?;
-            let (number, of): (u64, u64) = (number.parse().ok()?, of.parse().ok()?);
+            let number: u64 = number.parse().ok()?;
+            let of: u64 = of.parse().ok()?;
             let fits = (1..=run::SHARES_MAX).contains(&of) && (1..=of).contains(&number);
             fits.then_some(Self { index: number - 1, of })
         };

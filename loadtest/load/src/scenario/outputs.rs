@@ -29,7 +29,8 @@ impl OutputArgs {
 
     /// The files, each with the flag that names it.
     pub fn files(&self) -> impl Iterator<Item = (&'static str, &Path)> {
-        let json = self.json.as_ref().filter(|_| !self.prints_json()).and_then(Option::as_ref);
+        let json = if self.prints_json() { None } else { self.json.as_ref() };
+        let json = json.and_then(Option::as_ref);
         let all = [("json", json), ("html", self.html.as_ref()), ("csv", self.csv.as_ref())];
         all.into_iter().filter_map(|(flag, path)| Some((flag, path?.as_path())))
     }

@@ -237,7 +237,7 @@ impl RunScenario {
             (self.load.share, self.sums) = (Some(share), self.worker_sums.take());
         }
         let limits = &mut self.limits;
-        limits.stale_max = limits.stale_max.filter(|_| self.purges.purge_every.is_some());
+        limits.stale_max = if self.purges.purge_every.is_some() { limits.stale_max } else { None };
         if self.edges.origin.is_some() {
             limits.origin_ratio_max = limits.origin_ratio_max.or(Some(ORIGIN_RATIO_DEFAULT));
             return Ok(self);
@@ -260,7 +260,7 @@ impl RunScenario {
         if self.purges.purge_every.is_none() {
             return Ok(());
         }
-        let share = self.load.share.filter(|_| self.worker.is_none());
+        let share = if self.worker.is_none() { self.load.share } else { None };
         let admins = "--purge-every needs the admin listeners of nodes: add --admins URL,URL";
         let shared = "separate processes do not learn of purges; use --workers N on one machine, or \
              leave out --purge-every";
@@ -294,7 +294,8 @@ impl EdgeArgs {
             return Ok(());
         }
         self.edge.append(&mut self.edges);
-        let (mut seen, count) = (HashSet::new(), self.edge.len());
+        let mut seen = HashSet::new();
+        let count = self.edge.len();
         let twice = self.edge.iter().filter(|edge| !seen.insert(*edge)).map(ToString::to_string);
         let twice: String = twice.take(1).collect();
         let grace =

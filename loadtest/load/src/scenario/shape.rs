@@ -120,7 +120,8 @@ fn parse_duration_param(
     (key, text): ShapeParam<'_>,
     bounds: RangeInclusive<Duration>,
 ) -> Result<Duration, String> {
-    let (low, high) = (show_duration(*bounds.start()), show_duration(*bounds.end()));
+    let low = show_duration(*bounds.start());
+    let high = show_duration(*bounds.end());
     let read = parse_duration(text).ok().filter(|read| bounds.contains(read));
     read.ok_or_else(|| format!("{key}={text}: expected a time from {low} to {high}"))
 }
@@ -130,7 +131,8 @@ fn parse_number_param<T: FromStr + PartialOrd + fmt::Display>(
     what: &str,
     bounds: RangeInclusive<T>,
 ) -> Result<T, String> {
-    let (low, high) = (bounds.start(), bounds.end());
+    let low = bounds.start();
+    let high = bounds.end();
     let read = text.parse().ok().filter(|read| bounds.contains(read));
     read.ok_or_else(|| format!("{key}={text}: expected {what} from {low} to {high}"))
 }
@@ -146,7 +148,8 @@ impl fmt::Display for Shape {
                 write!(f, "steps:{}", rates.join(","))
             }
             Self::Burst { every, length, times } => {
-                let (every, length) = (show_duration(*every), show_duration(*length));
+                let every = show_duration(*every);
+                let length = show_duration(*length);
                 write!(f, "burst:every={every},for={length},times={times}")
             }
             Self::Flash { at, requests } => {

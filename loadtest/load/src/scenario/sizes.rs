@@ -52,7 +52,8 @@ fn parse_class(part: &str) -> Result<SizeClass, String> {
         let remedy = "write SIZE:WEIGHT,..., for example 4KiB:50,1MiB:15";
         return Err(format!("`{}` is not a size with a weight; {remedy}", part.trim()));
     };
-    let (size_bytes, weight) = (parse_size(size)?, weight.trim());
+    let size_bytes = parse_size(size)?;
+    let weight = weight.trim();
     if size_bytes > OBJECT_SIZE_MAX_BYTES {
         let limit = format!("the origin's limit is {OBJECT_SIZE_MAX_BYTES} bytes");
         return Err(format!("{size_bytes} bytes are too large; {limit}"));

@@ -19,7 +19,8 @@ fn within<T: PartialOrd + Clone + Send + Sync + 'static>(
     show: fn(&T) -> String,
 ) -> impl Parse<T> {
     move |text| {
-        let (low, high) = (show(bounds.start()), show(bounds.end()));
+        let low = show(bounds.start());
+        let high = show(bounds.end());
         let value = Some(read(text)?).filter(|value| bounds.contains(value));
         value.ok_or_else(|| format!("must lie between {low} and {high}"))
     }

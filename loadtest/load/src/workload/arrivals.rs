@@ -132,7 +132,8 @@ mod tests {
                 let arrivals = arrivals(&shape, 1.0, duration, spacing, Xoshiro256::new(seed, 3));
                 arrivals.map(|arrival| arrival.at).collect::<Vec<_>>()
             };
-            let (even, random) = (all(Spacing::Constant), all(Spacing::Poisson));
+            let even = all(Spacing::Constant);
+            let random = all(Spacing::Poisson);
             prop_assert!((even.len() as f64 - total).abs() <= 1.0, "{} for {total}", even.len());
             let deviation = (random.len() as f64 - total).abs();
             prop_assert!(deviation <= 6.0 * total.sqrt(), "{} for {total}", random.len());

@@ -79,7 +79,8 @@ impl Workload {
         let load = &scenario.load;
         let arrivals: Box<dyn Iterator<Item = ScheduledArrival> + Send> = match trace.clone() {
             Some(trace) if !trace.timestamps.is_empty() => {
-                let (speed, end) = (load.trace_speed.unwrap_or(1.0), load.duration);
+                let speed = load.trace_speed.unwrap_or(1.0);
+                let end = load.duration;
                 Box::new((0..trace.timestamps.len()).map_while(move |number| {
                     let at = trace.timestamps[number].as_secs_f64() / speed;
                     let at = Duration::try_from_secs_f64(at).ok().filter(|at| *at < end)?;
@@ -129,7 +130,8 @@ impl Workload {
             Popularity::Zipf => scenario.load.zipf_exponent,
             Popularity::Uniform | Popularity::Scan => 0.0,
         };
-        let (zipf, mut rng) = (Zipf::new(catalog.count(), exponent), stream(scenario, rng_stream));
+        let zipf = Zipf::new(catalog.count(), exponent);
+        let mut rng = stream(scenario, rng_stream);
         Box::new(iter::repeat_with(move || zipf.pick(rng.unit())))
     }
 

@@ -58,7 +58,8 @@ impl RateCurve {
                 }
             }
             Shape::Burst { every, length, times } => {
-                let (every_s, length_s) = (every.as_secs_f64(), length.as_secs_f64());
+                let every_s = every.as_secs_f64();
+                let length_s = length.as_secs_f64();
                 let mut start_s = every_s;
                 while start_s < end_s {
                     curve.push_constant(start_s, rate_per_s);

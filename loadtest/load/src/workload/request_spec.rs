@@ -95,7 +95,8 @@ mod tests {
             RequestSpec::Range { first, last } => Some((*first, *last)),
             _ => None,
         });
-        let (mut firsts, mut long) = (0, 0);
+        let mut firsts = 0;
+        let mut long = 0;
         for (first, last) in parts {
             assert!(first <= last && last < 1000);
             firsts += usize::from(first < 100);

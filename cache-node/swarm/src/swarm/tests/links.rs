@@ -30,7 +30,8 @@ pub(super) struct Links {
 impl Links {
     /// Creates connections that carry `step_bytes` per step in each direction.
     pub(super) fn new(hosts: usize, step_bytes: f32) -> Self {
-        let (uploads, senders) = (vec![Vec::new(); hosts], vec![Vec::new(); hosts]);
+        let uploads = vec![Vec::new(); hosts];
+        let senders = vec![Vec::new(); hosts];
         let shares = vec![step_bytes; hosts];
         Self { step_bytes, uploads, senders, up_share: shares.clone(), down_share: shares }
     }
@@ -84,7 +85,8 @@ impl Links {
 
 /// The most that one transfer gets of `bytes`, if the other sides limit the transfers to `limits`.
 fn fair_share(bytes: f32, limits: &[f32]) -> f32 {
-    let (mut share, mut limited) = (bytes / limits.len().max(1) as f32, 0);
+    let mut share = bytes / limits.len().max(1) as f32;
+    let mut limited = 0;
     loop {
         let lower =
             |limit: &f32| (usize::from(*limit < share), if *limit < share { *limit } else { 0.0 });

@@ -98,7 +98,8 @@ impl CloudState {
         let (id, secret) = derive_key(session);
         let authorization = request.header("authorization").strip_prefix("AWS4-HMAC-SHA256 ")?;
         let part = |name: &str| authorization.split(", ").find_map(|it| it.strip_prefix(name));
-        let (time, signed) = (request.header("x-amz-date"), part("SignedHeaders=")?);
+        let time = request.header("x-amz-date");
+        let signed = part("SignedHeaders=")?;
         let scope = format!("{}/{REGION}/{service}/aws4_request", time.get(..8)?);
         let earliest = format_time(wall_ms() / 1_000 - 900).replace(['-', ':'], "");
         let payload = hash_payload(&request.body);
@@ -130,7 +131,8 @@ impl CloudState {
             ["Action", "Version", "RoleArn", "RoleSessionName"].map(|it| request.field(it));
         (fields == ["AssumeRoleWithWebIdentity", "2011-06-15", ROLE, "shoal"]).then_some(())?;
         let (session, expires_s) = self.issue_temporary("aws");
-        let ((id, secret), expiry) = (derive_key(&session), format_time(expires_s));
+        let (id, secret) = derive_key(&session);
+        let expiry = format_time(expires_s);
         succeed(format!(
             "<AssumeRoleWithWebIdentityResponse xmlns=\"https://sts.amazonaws.com/doc/2011-06-15/\">\
              <AssumeRoleWithWebIdentityResult><Audience>sts.amazonaws.com</Audience><Credentials>\
@@ -164,7 +166,8 @@ impl CloudState {
     }
 
     fn issue_access_token(&mut self, audience: &str) -> Option<CloudResponse> {
-        let (token, lifetime_s) = (self.issue_temporary(audience).0, self.lifetime_s - 1);
+        let token = self.issue_temporary(audience).0;
+        let lifetime_s = self.lifetime_s - 1;
         succeed(json!({ "access_token": token, "expires_in": lifetime_s, "token_type": "Bearer" }))
     }
 

@@ -75,7 +75,8 @@ impl PendingInvalidations {
 impl Directory {
     /// Invalidates a URL. Returns when no node serves it any more, or after less than a second.
     pub async fn invalidate(&self, url: UrlPurge, kind: Invalidation) {
-        let (pending, (done, finished)) = (&self.invalidations, oneshot::channel());
+        let pending = &self.invalidations;
+        let (done, finished) = oneshot::channel();
         // The voters cannot know what nodes have cached in an outage.
         let is_unknown = kind == Invalidation::IfCached && !self.has_session_lease();
         let kind = if is_unknown { Invalidation::Hard } else { kind };
@@ -117,7 +118,8 @@ impl Directory {
 
     /// Works through the queue whenever this node has a session lease.
     pub(super) async fn send_invalidations(self: Arc<Self>) {
-        let (mut queries, mut commits) = (FuturesUnordered::new(), FuturesUnordered::new());
+        let mut queries = FuturesUnordered::new();
+        let mut commits = FuturesUnordered::new();
         loop {
             let has_lease = self.has_session_lease();
             if has_lease {
@@ -164,7 +166,8 @@ impl Directory {
 
     /// Writes the queue regularly, and once more when `group` stops.
     pub(super) async fn save_invalidations(self: Arc<Self>, group: Tasks) {
-        let (pending, mut is_last) = (&self.invalidations, false);
+        let pending = &self.invalidations;
+        let mut is_last = false;
         while !is_last && let Some(path) = self.config.followed.sibling(FILE) {
             is_last = group.stops_before_tick(ms(SAVE_INTERVAL_MS)).await;
             let version = pending.queue.lock().version();

@@ -99,7 +99,9 @@ impl Directory {
     /// Like [`Directory::report_fill`], for an object that was filled without the tier.
     pub async fn report_tierless_fill(&self, head: &ObjectHead) {
         let requested_ms = head.freshness.response_time_ms.saturating_sub(ORIGIN_DELAY_MS);
-        let (key, site, labels) = (head.key, &head.site, &head.labels.hashes);
+        let key = head.key;
+        let site = &head.site;
+        let labels = &head.labels.hashes;
         self.report_fill(ReportedFill { key, site, labels, requested_ms, began_with_tier: false })
             .await;
     }
@@ -113,7 +115,8 @@ impl Directory {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let (voters, mut calls) = (self.voters.read().clone(), FuturesUnordered::new());
+        let voters = self.voters.read().clone();
+        let mut calls = FuturesUnordered::new();
         for voter in voters.iter() {
             let called = call(self.index_client(voter)?);
             calls.push(with_deadline(ms(RPC_DEADLINE_MS), async {
@@ -125,7 +128,8 @@ impl Directory {
                 }
             }));
         }
-        let (mut replies, mut last_error) = (Vec::new(), RpcError::retry("no super-node is known"));
+        let mut replies = Vec::new();
+        let mut last_error = RpcError::retry("no super-node is known");
         while 2 * replies.len() <= voters.len() {
             match calls.next().await {
                 Some(Ok(reply)) => replies.push(reply),

@@ -69,7 +69,8 @@ impl Directory {
         if fields == *written {
             return Ok(());
         }
-        let (saved, pins) = (fields.clone(), self.read_pins(PinMirror::list_complete));
+        let saved = fields.clone();
+        let pins = self.read_pins(PinMirror::list_complete);
         let write = move || {
             files::write_atomically(&path, &encode_file(saved, pins), files::PLAIN_MODE)
                 .map(|()| *written = fields)

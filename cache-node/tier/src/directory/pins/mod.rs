@@ -109,7 +109,8 @@ impl Directory {
     /// The other nodes that most likely keep a pinned object, for when the index names none that
     /// has it. Without a session lease, it is unknown which nodes are up.
     pub fn guess_keepers(&self, key: &ObjectKey) -> Vec<Member> {
-        let (mut nodes, has_lease) = (self.list_known_nodes(), self.has_session_lease());
+        let mut nodes = self.list_known_nodes();
+        let has_lease = self.has_session_lease();
         nodes.retain(|node| node.up || !has_lease);
         let candidates = describe_candidates(nodes.iter(), &self.view());
         let targets = select_targets(key, GUESSED_KEEPERS_MAX, candidates.iter());
@@ -231,9 +232,11 @@ impl Directory {
     /// When no super-node answers in time, or the mirror has pins that are not restored to the index yet.
     pub async fn update_pins(&self) -> Result<(), RpcError> {
         let mut cursor = self.pins.cursor.lock().await;
-        let (mut wants_serials, position) = (false, self.fence_position());
+        let mut wants_serials = false;
+        let position = self.fence_position();
         for _ in 0..UPDATE_READS_MAX {
-            let (node_id, (after_position, after_serial)) = (self.config.me.node_id, *cursor);
+            let node_id = self.config.me.node_id;
+            let (after_position, after_serial) = *cursor;
             let request =
                 v1::ListPinsRequest { node_id, after_position, after_serial, wants_serials };
             let v1::ListPinsReply { records, has_more, fingerprint, serials, history } =

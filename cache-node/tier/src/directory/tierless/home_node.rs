@@ -57,7 +57,7 @@ impl Directory {
         let me = self.node_id();
         let is_useful = |id: &NodeId| *id != ask.node && !ask.failed.contains(id);
         let announced = self.table(|now_ms, table| table.find(now_ms, &ask.key));
-        let local_object = (self.local.held)(&ask.key).filter(|_| is_useful(&me));
+        let local_object = if is_useful(&me) { (self.local.held)(&ask.key) } else { None };
         let (object, mut holders) = announced.or_else(|| Some((local_object?, Vec::new())))?;
         holders.retain(|id| is_useful(id) && *id != me);
         if local_object == Some(object) {
@@ -93,7 +93,8 @@ impl Directory {
         request: v1::PublishRequest,
     ) -> Result<v1::PublishReply, RpcError> {
         let head = request.head.ok_or_else(|| WireError::field("head", "missing", "a head"))?;
-        let (key, object) = (id_from("key", &head.key)?, id_from("object_id", &head.object_id)?);
+        let key = id_from("key", &head.key)?;
+        let object = id_from("object_id", &head.object_id)?;
         let node = NodeId(request.node_id);
         let lease = LeaseClaim { key, id: LeaseId(request.lease_id), node };
         // In this order, a concurrent request finds either the holder or the lease.
@@ -121,7 +122,8 @@ impl Directory {
         &self,
         request: &v1::TellRequest,
     ) -> Result<v1::TellReply, RpcError> {
-        let (node, holdings) = (NodeId(request.node_id), parse_holdings(request)?);
+        let node = NodeId(request.node_id);
+        let holdings = parse_holdings(request)?;
         self.table(|now_ms, table| {
             for ((key, object), held) in holdings {
                 if held {

@@ -52,7 +52,8 @@ type HomeNodeClient = HomeClient<Channel>;
 impl Directory {
     /// Returns the key's home nodes in order, this one included. Nodes that just failed come last.
     fn home_nodes(&self, key: &ObjectKey) -> Vec<NodeId> {
-        let (view, me) = (self.view(), self.node_id());
+        let view = self.view();
+        let me = self.node_id();
         let others = view.nodes_up().map(|member| member.id).filter(|id| *id != me);
         self.home.avoided.move_failed_last(placement::rank(key, others.chain([me])))
     }

@@ -40,7 +40,7 @@ pub(in crate::directory) fn home(stored: Option<ObjectId>) -> Directory {
     };
     let local = NodeHooks {
         stats: Arc::new(v1::NodeStats::default),
-        held: Arc::new(move |key: &ObjectKey| stored.filter(|_| *key == KEY)),
+        held: Arc::new(move |key: &ObjectKey| if *key == KEY { stored } else { None }),
         sites: SitesHook { revision: 0, apply: Arc::new(|_| true) },
     };
     let metrics = DirectoryMetrics::new(&Metrics::new().unwrap()).unwrap();
@@ -52,20 +52,23 @@ pub(in crate::directory) fn home(stored: Option<ObjectId>) -> Directory {
 }
 
 fn publish(home: &Directory, lease_id: u64, node: NodeId, object: ObjectId) {
-    let (key, object_id) = (KEY.to_wire(), object.to_wire());
+    let key = KEY.to_wire();
+    let object_id = object.to_wire();
     let head = Some(v1::IndexHead { key, object_id, ..Default::default() });
     let request = v1::PublishRequest { node_id: node.0, lease_id, head, ..Default::default() };
     home.handle_publish(request).unwrap();
 }
 
 fn announce(home: &Directory, object: ObjectId, node: NodeId, held: bool) {
-    let (key, object_id) = (KEY.to_wire(), object.to_wire());
+    let key = KEY.to_wire();
+    let object_id = object.to_wire();
     let holdings = vec![v1::Holding { key, object_id, gone: !held }];
     home.handle_announcement(&v1::TellRequest { node_id: node.0, holdings }).unwrap();
 }
 
 fn shadow(home: &Directory, lease_id: u64, node: NodeId, ended: bool) {
-    let (key, lease_ms) = (KEY.to_wire(), 5_000);
+    let key = KEY.to_wire();
+    let lease_ms = 5_000;
     let request =
         v1::ShadowRequest { key, lease_id, node_id: node.0, lease_ms, ended, fence_position: 0 };
     home.handle_shadow(request).unwrap();
@@ -135,7 +138,8 @@ async fn a_shadow_lease_is_followed_until_it_ends() {
 async fn a_response_that_cannot_be_stored_is_passed() {
     let home = home(None);
     let Answer::Fill(fill) = acquire(&home, query(A)).await else { panic!("nobody has it") };
-    let (key, lease_id) = (KEY.to_wire(), fill.lease_id);
+    let key = KEY.to_wire();
+    let lease_id = fill.lease_id;
     let release = v1::ReleaseRequest { key, node_id: A.0, lease_id, pass_ms: 5_000, note: 0 };
     home.handle_release(release).unwrap();
     assert!(matches!(acquire(&home, query(B)).await, Answer::Pass(_)));

@@ -24,7 +24,8 @@ fn pass(table: &mut FenceTable) -> u64 {
 
 #[test]
 fn only_a_matching_hard_fence_counts_as_the_purge_of_an_object() {
-    let (mut table, k) = (FenceTable::after_pass(0), key(1));
+    let mut table = FenceTable::after_pass(0);
+    let k = key(1);
     table.add(&fence(3, Matcher::Prefix("docs".into(), 1), false));
     table.add(&fence(5, Matcher::Key(k), true));
     table.add(&fence(6, Matcher::Key(key(2)), false));
@@ -36,7 +37,8 @@ fn only_a_matching_hard_fence_counts_as_the_purge_of_an_object() {
 
 #[test]
 fn a_gap_spares_an_object_that_was_checked_since_but_a_known_fence_does_not() {
-    let (mut table, k) = (FenceTable::after_pass(2), key(1));
+    let mut table = FenceTable::after_pass(2);
+    let k = key(1);
     table.add(&v1::Fence { position: 5, matcher: None });
     let old = subject(&k, 1);
     let judge =
@@ -50,7 +52,8 @@ fn a_gap_spares_an_object_that_was_checked_since_but_a_known_fence_does_not() {
 
 #[test]
 fn what_a_purged_pin_has_from_a_lost_tier_is_gone() {
-    let (mut table, k) = (FenceTable::after_pass(2), key(1));
+    let mut table = FenceTable::after_pass(2);
+    let k = key(1);
     assert_eq!(table.verdict_of_purged_pin(&subject(&k, 1)), FenceVerdict::Clear);
     table.begin_tier(10);
     assert_eq!(table.verdict(&subject(&k, 9)), FenceVerdict::Stale);
@@ -165,7 +168,8 @@ fn label(k: u64) -> [u64; 1] {
 impl ModelNode {
     /// The verdict of the complete history on an object that was filled at position `filled`.
     fn expected_verdict(&self, k: u64, filled: u64) -> FenceVerdict {
-        let (key, label) = (key(k), label(k));
+        let key = key(k);
+        let label = label(k);
         let subject = FenceSubject { labels: &label, ..subject(&key, filled) };
         let mut all = Fences::default();
         for fence in self.log.iter().filter(|fence| fence.position > filled) {
@@ -178,7 +182,8 @@ impl ModelNode {
     }
 
     fn actual_verdict(&self, k: u64, filled: u64) -> FenceVerdict {
-        let (key, label) = (key(k), label(k));
+        let key = key(k);
+        let label = label(k);
         self.table.verdict(&FenceSubject { labels: &label, ..subject(&key, filled) })
     }
 
@@ -188,7 +193,8 @@ impl ModelNode {
     }
 
     fn new() -> Self {
-        let (log, stored) = (Vec::new(), Vec::new());
+        let log = Vec::new();
+        let stored = Vec::new();
         Self { table: Self::table(0), log, position: 0, stored, mark: 0 }
     }
 
@@ -206,7 +212,8 @@ impl ModelNode {
                 // The index confirms only current objects.
                 let vouched = vouched && self.expected_verdict(k, filled) == FenceVerdict::Clear;
                 let confirmed_at = if vouched { self.position } else { 0 };
-                let (id, label_of) = (key(k), label(k));
+                let id = key(k);
+                let label_of = label(k);
                 let subject = FenceSubject { labels: &label_of, ..subject(&id, filled) };
                 if self.table.admits(&subject, confirmed_at) {
                     self.stored.retain(|(other, _)| *other != k);
@@ -217,7 +224,8 @@ impl ModelNode {
                 let Some(pass) = self.table.begin_pass() else { return };
                 let table = &self.table;
                 self.stored.retain(|(k, filled)| {
-                    let (key, label) = (key(*k), label(*k));
+                    let key = key(*k);
+                    let label = label(*k);
                     !table.should_remove(&FenceSubject { labels: &label, ..subject(&key, *filled) })
                 });
                 self.mark = self.table.end_pass(pass);
@@ -241,7 +249,8 @@ proptest! {
         for step in steps {
             node.apply(step);
             for (k, filled) in &node.stored {
-                let (actual, truth) = (node.actual_verdict(*k, *filled), node.expected_verdict(*k, *filled));
+                let actual = node.actual_verdict(*k, *filled);
+                let truth = node.expected_verdict(*k, *filled);
                 prop_assert!(actual >= truth, "key {k} of {filled}: {actual:?}, expected {truth:?}");
             }
         }

@@ -218,7 +218,8 @@ enum LeaseOperation {
 }
 
 fn any_step() -> impl Strategy<Value = LeaseOperation> {
-    let (node, k) = (1u64..5, 0u8..3);
+    let node = 1u64..5;
+    let k = 0u8..3;
     let filler =
         prop_oneof![Just(FillerStatus::Up), Just(FillerStatus::Gone), Just(FillerStatus::Unknown)];
     prop_oneof![
@@ -254,7 +255,7 @@ proptest! {
             match step {
                 LeaseOperation::Acquire { node, k, suspects, filler } => {
                     let held = believed.get(&k).copied().filter(|(.., until)| now < *until);
-                    let suspect = held.filter(|_| suspects);
+                    let suspect = if suspects { held } else { None };
                     let suspect = suspect.map(|(id, node, _)| (NodeId(node), LeaseId(id)));
                     let ask = KeyQuery { key: key(k), node: NodeId(node), suspect, ..query(A) };
                     match home.acquire(now, &ask, false, grant(next), |_| filler) {

@@ -100,7 +100,8 @@ impl<'a> GroupApplier<'a> {
             Some(Command::Clear(clear)) => self.clear(position, clear),
             Some(Command::ChangeSites(change)) => self.change_sites(position, change),
             Some(Command::ChangePin(change)) => {
-                let (tables, staging) = (&mut self.tables, &mut self.staging);
+                let tables = &mut self.tables;
+                let staging = &mut self.staging;
                 let is_done = pins::apply_change(tables, staging, position, change)?;
                 Ok(if is_done { DONE } else { REFUSED })
             }
@@ -183,7 +184,10 @@ impl<'a> GroupApplier<'a> {
         self.hashes.extend(list_head_hashes(head));
         let fenced = self.tables.fences.refuses(&subject(&key, head));
         let publisher = self.tables.slots.find(NodeId(head.publisher_node_id));
-        let Some(slot) = publisher.filter(|_| !fenced) else { return Ok(REFUSED) };
+        let Some(slot) = publisher else { return Ok(REFUSED) };
+        if fenced {
+            return Ok(REFUSED);
+        }
         self.staging.put_head(key, head.clone())?;
         self.set_complete(slot, true, &object.0)?;
         Ok(DONE)
@@ -201,9 +205,12 @@ impl<'a> GroupApplier<'a> {
             return Ok(REFUSED);
         };
         let objects: Result<Vec<_>, _> = partial.iter().map(check_partial).collect();
-        let Some(objects) = objects.ok().filter(|_| count <= ANNOUNCE_CHANGES_MAX) else {
+        let Some(objects) = objects.ok() else {
             return Ok(REFUSED);
         };
+        if count > ANNOUNCE_CHANGES_MAX {
+            return Ok(REFUSED);
+        }
         self.set_complete(slot, true, complete)?;
         if !partial.is_empty() && self.slots().mark_has_partials(slot) {
             self.write_slot(slot)?;

@@ -99,7 +99,8 @@ mod tests {
     #[test]
     fn replicas_at_different_positions_remember_the_same_checkpoints() {
         let positions = [1, 5, 63, 64, 65, 70, 200, 201, 1_000];
-        let (one, other) = (after(positions), after(positions[..8].iter().copied()));
+        let one = after(positions);
+        let other = after(positions[..8].iter().copied());
         let at = |digests: &Digests| digests.all().iter().map(|d| d.position).collect::<Vec<_>>();
         assert_eq!(at(&one), [64, 192, 960, 1_000]);
         assert_eq!(at(&other), [64, 192, 201]);

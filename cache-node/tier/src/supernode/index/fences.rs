@@ -375,7 +375,8 @@ mod tests {
         fn table_round_trips_through_its_entries(
             fences in prop::collection::vec((0..9u64, any::<bool>(), any::<bool>()), 0..40),
         ) {
-            let (mut table, mut written) = (FenceTable::default(), std::collections::BTreeMap::new());
+            let mut table = FenceTable::default();
+            let mut written = std::collections::BTreeMap::new();
             for (at, (n, is_tag, soft)) in fences.into_iter().enumerate() {
                 let site = Matcher::Tag("docs".into(), n);
                 let matcher = if is_tag { site } else { Matcher::Key(key(n)) };

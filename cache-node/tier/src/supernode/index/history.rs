@@ -162,8 +162,8 @@ impl Index {
     /// Summarizes the applied log for [`Index::is_forked_from`]; `None` without a history.
     pub fn summarize_log(&self) -> Option<Vec<u8>> {
         self.read(|live| {
-            let (history, end) =
-                (live.tables.history.as_ref()?, live.tables.digests.last().position);
+            let history = live.tables.history.as_ref()?;
+            let end = live.tables.digests.last().position;
             Some(spans::summarize(history.began_position, &history.spans.spans, end))
         })
     }
@@ -171,8 +171,8 @@ impl Index {
     /// Whether this replica and the summarized one have each applied entries that the other lacks.
     pub fn is_forked_from(&self, summary: &[u8]) -> bool {
         let is_same = self.read(|live| {
-            let (history, end) =
-                (live.tables.history.as_ref()?, live.tables.digests.last().position);
+            let history = live.tables.history.as_ref()?;
+            let end = live.tables.digests.last().position;
             spans::is_same_log(history.began_position, &history.spans.spans, end, summary)
         });
         is_same == Some(false)
@@ -204,7 +204,8 @@ mod tests {
         );
         let index = Index::open(Arc::clone(&db)).unwrap();
         for (position, command) in (1..).zip(commands) {
-            let (mut batch, commands) = (WriteBatch::default(), vec![v1::Command { command }]);
+            let mut batch = WriteBatch::default();
+            let commands = vec![v1::Command { command }];
             index.apply(&[(position, v1::CommandBatch { commands })], &mut batch).unwrap();
             db.write(batch).unwrap();
             index.committed();

@@ -19,8 +19,10 @@ pub(super) fn load(db: &DB) -> Result<IndexTables, IndexError> {
     for name in COLUMN_FAMILIES {
         storage::family(db, name)?;
     }
-    let (mut members, mut slots) = (MemberTable::default(), SlotTable::default());
-    let (mut pins, mut has_used_pins) = (PinRecords::default(), false);
+    let mut members = MemberTable::default();
+    let mut slots = SlotTable::default();
+    let mut pins = PinRecords::default();
+    let mut has_used_pins = false;
     for entry in storage::scan(db, tables::MEMBERS, &[])? {
         let (key, value) = entry?;
         let corrupt = || IndexError::Corrupt { family: tables::MEMBERS };

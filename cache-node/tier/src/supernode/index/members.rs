@@ -204,7 +204,8 @@ impl MemberTable {
 
     /// Adds or replaces a record.
     fn insert(&mut self, record: MemberEntry) {
-        let (id, position) = (record.member.id, record.position);
+        let id = record.member.id;
+        let position = record.position;
         self.remove(id);
         self.names.insert_cow(record.member.name.as_str().into(), id);
         self.changes.insert_cow((position, id));
@@ -322,7 +323,7 @@ impl MemberTable {
         }
         let removals = self.removals.iter().rev().take_while(|(at, _)| *at > known);
         let gone = removals.map(|(_, id)| *id).filter(|id| self.records.get(id).is_none());
-        since.removed.extend(gone.filter(|_| !from_scratch));
+        since.removed.extend(if from_scratch { None } else { gone });
         since
     }
 }

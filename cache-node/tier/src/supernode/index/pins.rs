@@ -73,7 +73,8 @@ impl Index {
     /// # Errors
     /// When RocksDB fails.
     pub fn read_pin_page(&self, serial: u64, number: u32) -> Result<Vec<u8>, IndexError> {
-        let (db, key) = (self.db(), MembersKey::PinPage(serial, number).encode());
+        let db = self.db();
+        let key = MembersKey::PinPage(serial, number).encode();
         Ok(db.get_cf(storage::family(&db, MEMBERS)?, key)?.unwrap_or_default())
     }
 }

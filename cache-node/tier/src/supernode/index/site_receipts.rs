@@ -46,8 +46,8 @@ impl SiteReceipts {
 impl Index {
     /// The position at which the change of sites with this id was committed.
     pub fn find_site_change(&self, id: u64) -> Option<u64> {
-        let (bytes, id) =
-            (self.read(|live| Arc::clone(&live.tables.site_receipts.0)), id.to_be_bytes());
+        let bytes = self.read(|live| Arc::clone(&live.tables.site_receipts.0));
+        let id = id.to_be_bytes();
         let position = bytes.chunks(RECEIPT_BYTES).find_map(|it| it.strip_prefix(id.as_slice()))?;
         position.try_into().ok().map(u64::from_be_bytes)
     }

@@ -57,7 +57,8 @@ mod tests {
     #[test]
     fn only_a_new_definition_from_a_caller_outranks_unknown_sites() {
         let change = |definition: &'static str, restored_revision| {
-            let (definition, source) = (definition.into(), SiteSource::Call.into());
+            let definition = definition.into();
+            let source = SiteSource::Call.into();
             let put = vec![SiteDefinition { name: "a".into(), definition, source, position: 0 }];
             ChangeSites { put, restored_revision, ..Default::default() }
         };

@@ -203,7 +203,8 @@ mod tests {
     fn removed_names_are_bounded_and_the_revision_stays() {
         let mut sites = IndexedSites::default();
         for n in 0..=SITES_REMOVED_MAX as u64 {
-            let (name, base) = (format!("s{n}"), sites.revision());
+            let name = format!("s{n}");
+            let base = sites.revision();
             sites.change(base + 1, &change(base, vec![put(&name, SiteSource::Call)], &[])).unwrap();
             sites.change(base + 2, &change(base + 1, vec![], &[&name])).unwrap();
         }

@@ -35,7 +35,8 @@ impl Iterator for SlotListIter<'_> {
     type Item = (Slot, bool);
 
     fn next(&mut self) -> Option<(Slot, bool)> {
-        let (mut code, mut shift) = (0u32, 0);
+        let mut code = 0u32;
+        let mut shift = 0;
         loop {
             let (&byte, rest) = self.bytes.split_first()?;
             self.bytes = rest;
@@ -172,7 +173,8 @@ mod tests {
 
     #[test]
     fn the_later_entry_wins() {
-        let (add, drop) = (encode([(7, true)]), encode([(7, false)]));
+        let add = encode([(7, true)]);
+        let drop = encode([(7, false)]);
         assert!(value(&[&add, &drop]).is_empty());
         assert_eq!(value(&[&drop, &add]), add);
         let both = encode([(3, true), (7, true)]);

@@ -141,7 +141,8 @@ impl SlotTable {
     /// Restores a written slot.
     pub(super) fn restore(&mut self, slot: Slot, record: v1::SlotRecord) {
         let v1::SlotRecord { node_id, void_since, partials } = record;
-        let (node, void_since) = (NodeId(node_id), (void_since != 0).then_some(void_since));
+        let node = NodeId(node_id);
+        let void_since = (void_since != 0).then_some(void_since);
         self.entries.insert(slot, SlotEntry { node, void_since, partials });
         self.with_partials += usize::from(partials);
         if void_since.is_none() {

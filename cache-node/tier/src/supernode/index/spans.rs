@@ -40,7 +40,8 @@ pub(super) fn summarize(began: u64, spans: &[LogSpan], end: u64) -> Vec<u8> {
 pub(super) fn is_same_log(began: u64, spans: &[LogSpan], end: u64, summary: &[u8]) -> Option<bool> {
     let rest = summary.strip_prefix(began.to_be_bytes().as_slice())?;
     let (their_end, rest) = rest.split_first_chunk::<8>()?;
-    let (their_end, theirs) = (u64::from_be_bytes(*their_end), LogSpans::decode(rest).ok()?.spans);
+    let their_end = u64::from_be_bytes(*their_end);
+    let theirs = LogSpans::decode(rest).ok()?.spans;
     let our_mark = LogMark { position: end, span_id: spans.last()?.id };
     let their_mark = LogMark { position: their_end, span_id: theirs.last()?.id };
     Some(contains(spans, end, their_mark) || contains(&theirs, their_end, our_mark))

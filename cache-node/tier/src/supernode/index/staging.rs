@@ -50,7 +50,8 @@ pub(super) struct Staging<'a> {
 
 impl<'a> Staging<'a> {
     pub(super) fn new(db: &'a DB, batch: &'a mut WriteBatch) -> Self {
-        let (heads, partials) = (BTreeMap::new(), BTreeMap::new());
+        let heads = BTreeMap::new();
+        let partials = BTreeMap::new();
         let digest = blake3::Hasher::new();
         Self { db, batch, heads, partials, changes: Vec::new(), digest }
     }

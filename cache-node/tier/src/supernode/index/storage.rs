@@ -144,7 +144,9 @@ pub(super) fn read_holdings(
     if slots.any_partials() {
         for entry in read_partial(db, object)? {
             let (slot, bitmap) = entry?;
-            if let Some(node) = node(slot).filter(|_| !has_all(slot)) {
+            if let Some(node) = node(slot)
+                && !has_all(slot)
+            {
                 found.push((node, Holding::Bitmap(bitmap.into_vec())));
             }
         }

@@ -191,7 +191,8 @@ mod tests {
         let object = ObjectRef([7; OBJECT_REF_BYTES]);
         assert_eq!(partial_parts(&partial_key(object, 0x0102)), Some((object, 0x0102)));
         assert_eq!(partial_parts(&[7; OBJECT_REF_BYTES]), None);
-        let (member, retired) = (MembersKey::Member(NodeId(1)), MembersKey::Retired(NodeId(9)));
+        let member = MembersKey::Member(NodeId(1));
+        let retired = MembersKey::Retired(NodeId(9));
         for key in [member, retired, MembersKey::Slot(0x0102)] {
             assert_eq!(MembersKey::decode(&key.encode()), Some(key));
         }

@@ -327,7 +327,9 @@ fn scan_resumes_where_it_stopped() {
     let dir = tempfile::tempdir().unwrap();
     let index = open(dir.path());
     run(&index, &[at(1, [join(5), has(5, 0..10)])]);
-    let (mut found, mut from, mut pieces) = (Vec::new(), Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut from = Vec::new();
+    let mut pieces = 0;
     loop {
         let piece = index.find_holdings(&[1], false, &from, 4).unwrap();
         found.extend(piece.found.into_values().flatten());
@@ -350,7 +352,8 @@ fn head_size_does_not_depend_on_object_size() {
     let db = index.db();
     let heads = db.cf_handle("heads").unwrap();
     let bytes = |k| db.get_cf(heads, key(k).as_bytes()).unwrap();
-    let (small, large) = (bytes(2).unwrap().len(), bytes(4).unwrap().len());
+    let small = bytes(2).unwrap().len();
+    let large = bytes(4).unwrap().len();
     assert!(large - small <= 8, "numbers alone differ: {small} and {large} bytes");
     assert!(large < 160, "{large} bytes");
     assert_eq!(index.holders(&object(8)).unwrap().len(), 1);
@@ -390,8 +393,10 @@ fn the_index_is_the_same_after_a_restart() {
 
 #[test]
 fn replace_swaps_the_state_atomically() {
-    let (own_dir, other_dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let (index, other) = (open(own_dir.path()), open(other_dir.path()));
+    let own_dir = tempfile::tempdir().unwrap();
+    let other_dir = tempfile::tempdir().unwrap();
+    let index = open(own_dir.path());
+    let other = open(other_dir.path());
     run(&index, &[at(1, [join(5), fence_key(1), head(2, 2, 1, 5)])]);
     run(&other, &[at(9, [join(6), join(7), head(1, 1, 9, 6)])]);
     let mut changed = index.changed();
@@ -409,7 +414,8 @@ fn replace_swaps_the_state_atomically() {
 }
 
 fn contents(index: &Index) -> Vec<(&'static str, Vec<u8>, Vec<u8>)> {
-    let (mut all, db) = (Vec::new(), index.db());
+    let mut all = Vec::new();
+    let db = index.db();
     for name in COLUMN_FAMILIES {
         let family = db.cf_handle(name).unwrap();
         for entry in db.iterator_cf(family, IteratorMode::Start) {
@@ -421,7 +427,8 @@ fn contents(index: &Index) -> Vec<(&'static str, Vec<u8>, Vec<u8>)> {
 }
 
 fn any_command() -> impl Strategy<Value = Command> {
-    let (node, small) = (1u64..5, 0u8..6);
+    let node = 1u64..5;
+    let small = 0u8..6;
     let some = prop::collection::vec(0u8..6, 0..4);
     let void = (1u32..6, 0u64..20).prop_map(|(slot, since)| v1::VoidSlot { slot, since });
     prop_oneof![
@@ -465,8 +472,10 @@ proptest! {
         commands in prop::collection::vec(any_command(), 1..60),
         cuts in prop::collection::vec(1usize..8, 60),
     ) {
-        let (one_dir, other_dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let (one, other) = (open(one_dir.path()), open(other_dir.path()));
+        let one_dir = tempfile::tempdir().unwrap();
+        let other_dir = tempfile::tempdir().unwrap();
+        let one = open(one_dir.path());
+        let other = open(other_dir.path());
         let positions: Vec<_> =
             commands.chunks(3).zip(1..).map(|(some, p)| at(p, some.iter().cloned())).collect();
         let mut one_replies = Vec::new();

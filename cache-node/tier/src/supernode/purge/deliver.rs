@@ -40,7 +40,8 @@ pub(in super::super) fn take_new_fences(
 pub(super) async fn confirm_everywhere(env: &impl SuperNodeEnv, position: u64) -> FencesAckedReply {
     let committed_ms = env.now_ms();
     let wait_ms = env.timing().unreachable_wait_ms();
-    let (records, retired) = (env.index().records(), env.index().retired());
+    let records = env.index().records();
+    let retired = env.index().retired();
     let absent_until = env.absences(|absences| {
         absences.update(committed_ms, &records, &retired);
         absences.leases_end_ms(committed_ms, wait_ms)

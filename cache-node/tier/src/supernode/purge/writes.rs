@@ -58,7 +58,8 @@ pub(in super::super) async fn find_cached(
     }
     // Check leases first. A lease ends only after its object is published, so either the lease or the
     // object is found.
-    let (mut found, arrived_ms) = (Vec::new(), env.now_ms());
+    let mut found = Vec::new();
+    let arrived_ms = env.now_ms();
     for url in urls {
         let key: ObjectKey = id_from("key", &url.key)?;
         found.push(env.leases(|now_ms, leases| leases.live_lease(now_ms, &key).is_some()));

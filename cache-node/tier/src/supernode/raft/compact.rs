@@ -61,7 +61,7 @@ impl Compaction {
         let purge = sizes.purge_position(self.keep_bytes).min(snapshot);
         CompactionPlan {
             snapshot: sizes.bytes_after(snapshot) > self.every_bytes,
-            purge: purge.filter(|_| purge > purged),
+            purge: if purge > purged { purge } else { None },
         }
     }
 }
@@ -79,13 +79,16 @@ pub(super) fn spawn_compaction(
     compaction: Compaction,
     tasks: &Tasks,
 ) {
-    let (core, source) = (core.clone(), core.metrics());
+    let source = core.metrics();
+    let core = core.clone();
     tasks.spawn_until_stopped("raft-compact", async move {
-        let (mut last_snapshot, mut last_snapshot_at) = (None, clock::monotonic());
+        let mut last_snapshot = None;
+        let mut last_snapshot_at = clock::monotonic();
         loop {
             crate::tasks::next_tick(Duration::from_millis(CHECK_INTERVAL_MS)).await;
             let metrics = source.borrow_watched().clone();
-            let (snapshot, purged) = (metrics.snapshot, metrics.purged);
+            let snapshot = metrics.snapshot;
+            let purged = metrics.purged;
             let position = |id: Option<super::wire::LogId>| id.map(|id| id.index);
             let due = compaction.plan(&sizes, position(snapshot), position(purged));
             if position(snapshot) != last_snapshot {

@@ -42,7 +42,8 @@ impl Raft {
             if self.expect_running().is_err() {
                 return;
             }
-            let (pace, path) = (self.pacemaker.pace.clone(), folder.join(PROBE_FILE));
+            let pace = self.pacemaker.pace.clone();
+            let path = folder.join(PROBE_FILE);
             let probe = move || pace.time_sync(|| write_probe(&path));
             // The log itself reports a disk that refuses writes.
             let _ = tasks::blocking("raft disk probe", probe).await;

@@ -48,7 +48,8 @@ pub(super) fn replace_lost(
     std::fs::create_dir_all(&unfinished)?;
     let log = LogStore::open(&unfinished.join("log"), identity, metrics.clone())?;
     let state = StateStore::open(&unfinished, identity)?;
-    let (index, term) = (tier.first_position(), tier.founded_us / SECOND_US);
+    let index = tier.first_position();
+    let term = tier.founded_us / SECOND_US;
     let at = log_id_from_wire(v1::LogId { term, index });
     let alone = only_voter(me.node_id, to_raft_node(me))?;
     let meta = Meta { last_log_id: Some(at), last_membership: StoredMembers::new(Some(at), alone) };

@@ -132,8 +132,8 @@ pub(super) struct IdentityHeaders {
 
 impl Interceptor for IdentityHeaders {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        let (headers, TierLineage { generation, name }) =
-            (request.metadata_mut(), *self.generation.lock());
+        let headers = request.metadata_mut();
+        let TierLineage { generation, name } = *self.generation.lock();
         headers.insert(GENERATION_HEADER, generation.into());
         headers.insert(TARGET_HEADER, self.target.into());
         if let Some(Ok(name)) = name.map(|name| name.to_string().parse()) {
@@ -176,7 +176,8 @@ impl DataStatus {
         }
         let origin =
             TierLineage { generation: read_generation(folder)?, name: read_tier_name(folder)? };
-        let (data, ended) = (Arc::new(Mutex::new(origin)), watch::Sender::default());
+        let data = Arc::new(Mutex::new(origin));
+        let ended = watch::Sender::default();
         Ok(Self { folder: folder.to_owned(), data, ended, writing: Default::default(), tasks })
     }
 }

@@ -43,7 +43,8 @@ impl Raft {
             return Err(RpcError::denied(RefusalReason::Retired(id)));
         }
         // Members with this name and another id are earlier incarnations of this super-node.
-        let (state, now) = (self.state(), clock::monotonic());
+        let state = self.state();
+        let now = clock::monotonic();
         let mut former = self.observe_membership().nodes;
         former.retain(|other, node| node.name == info.name && *other != id);
         for other in former.keys() {

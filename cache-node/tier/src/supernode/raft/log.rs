@@ -191,7 +191,8 @@ impl LogStore {
     /// # Errors
     /// When the disk fails.
     pub(super) fn begin_after(&self, at: LogId, vote: v1::Vote) -> Result<(), RaftError> {
-        let (mut batch, meta) = (WriteBatch::default(), self.reader.family()?);
+        let mut batch = WriteBatch::default();
+        let meta = self.reader.family()?;
         for name in [PURGED, COMMITTED] {
             batch.put_cf(meta, name, log_id_to_wire(at).encode_to_vec());
         }
@@ -285,7 +286,8 @@ impl LogReader {
         options.fill_cache(false);
         options.set_iterate_upper_bound(ENTRIES_END);
         let mode = IteratorMode::From(&entry_key(0), Direction::Forward);
-        let (sizes, mut previous_index) = (LogSizes::default(), purged);
+        let sizes = LogSizes::default();
+        let mut previous_index = purged;
         for item in self.db.iterator_opt(mode, options) {
             let (key, value) = item.map_err(to_io_error)?;
             let index = decode(&key, &value)?.log_id.index;
@@ -451,7 +453,8 @@ impl RaftLogStorage<Types> for LogStore {
         I: IntoIterator<Item = RaftEntry> + Send,
         I::IntoIter: Send,
     {
-        let (mut batch, mut end) = (WriteBatch::default(), 0);
+        let mut batch = WriteBatch::default();
+        let mut end = 0;
         for entry in entries {
             let index = entry.log_id.index;
             let bytes = entry_to_wire(entry).encode_to_vec();

@@ -164,7 +164,8 @@ mod tests {
             let mut history = ProbeHistory::default();
             (0..40).map(|_| history.record_probe(true, turn) == ELECT).collect::<Vec<_>>()
         };
-        let (first, second) = (elections(Some((0, 2))), elections(Some((1, 2))));
+        let first = elections(Some((0, 2)));
+        let second = elections(Some((1, 2)));
         let at = |all: &[bool]| (0..40).filter(|at| all[*at]).collect::<Vec<_>>();
         assert_eq!((at(&first), at(&second)), (vec![1, 25], vec![13, 37]));
     }

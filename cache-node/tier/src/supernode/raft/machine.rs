@@ -56,7 +56,8 @@ pub(super) struct Responders<R>(Vec<(bool, R)>);
 impl<R> ApplyGroup<R> {
     /// Gathers entries that follow `meta`.
     pub(super) fn new(mut meta: Meta, entries: Vec<(RaftEntry, R)>) -> Self {
-        let (mut commands, mut responders) = (Vec::new(), Vec::new());
+        let mut commands = Vec::new();
+        let mut responders = Vec::new();
         for (entry, responder) in entries {
             meta.last_log_id = Some(entry.log_id);
             let batch = match entry.payload {
@@ -145,7 +146,8 @@ impl IndexStateMachine {
         let ApplyGroup { meta, commands, responders } = ApplyGroup::new(self.meta.clone(), entries);
         self.wait_durable(meta.last_log_id).await?;
         let started = clock::monotonic();
-        let (state, new_meta) = (Arc::clone(&self.state), meta.clone());
+        let state = Arc::clone(&self.state);
+        let new_meta = meta.clone();
         let work = move || state.apply(&commands, &new_meta);
         let replies = tasks::blocking("raft apply", work).await.map_err(to_io_error)??;
         self.metrics.record_apply_time(clock::since(started));

@@ -108,7 +108,8 @@ impl Raft {
         _: v1::MembersRequest,
     ) -> Result<v1::MembersReply, RpcError> {
         self.read_position(v1::ReadPositionRequest::default()).await?;
-        let (seen, state) = (self.observe_membership(), self.state());
+        let seen = self.observe_membership();
+        let state = self.state();
         let member = |(id, node): (&NodeId, &v1::RaftNode)| {
             let heard = state.heartbeats.get(id).copied().flatten();
             let silent_ms = heard.map(|at| as_ms(clock::since(at)));
@@ -261,7 +262,8 @@ impl Raft {
             }
         }
         let voters = |config: &Configuration| config.voters.last().cloned().unwrap_or_default();
-        let (old, new) = (voters(&seen.configuration), voters(target));
+        let old = voters(&seen.configuration);
+        let new = voters(target);
         let stays = |id: &&NodeId| target.learners.contains_key(id) || new.contains(id);
         let removed_learners = seen.configuration.learners.keys().filter(|id| !stays(id));
         let gone: BTreeSet<u64> = removed_learners.map(|id| id.0).collect();

@@ -268,10 +268,14 @@ impl Raft {
     ) -> Result<(Arc<Self>, Arc<Index>), RaftError> {
         let RaftConfig { cluster_id, me: info, dir, bootstrap, replaces_lost, lost_us, .. } =
             config;
-        let (me, is_active) = (info.node_id, config.starts_active);
+        let me = info.node_id;
+        let is_active = config.starts_active;
         let identity = v1::RaftIdentity { cluster_id: cluster_id.to_string(), node_id: me };
-        let (founder, dir) = (info.clone(), dir.join("raft"));
-        let (opening, status_tasks, folder) = (metrics.clone(), tasks.clone(), dir.clone());
+        let founder = info.clone();
+        let dir = dir.join("raft");
+        let opening = metrics.clone();
+        let status_tasks = tasks.clone();
+        let folder = dir.clone();
         let open = move || {
             if bootstrap && is_to_be_founded(&dir, replaces_lost) {
                 found_tier(&dir, &founder, &identity, replaces_lost, lost_us, &opening)?;
@@ -286,12 +290,14 @@ impl Raft {
         let machine =
             IndexStateMachine::new(Arc::clone(&state), applying, log.progress(), metrics.clone())?;
         let index = Arc::clone(&state.index);
-        let (pace, lineage) = (log.durable.pace(), data_status.data.clone());
+        let pace = log.durable.pace();
+        let lineage = data_status.data.clone();
         let network =
             RaftNetwork::new(NodeId(me), channels, lineage, is_active, pace.clone(), &index);
         let network = Arc::new(network);
         let settings = Arc::new(build_config(&cluster_id, compaction)?);
-        let (log_probe, sizes) = (log.database().close_probe(), Arc::clone(&log.sizes));
+        let log_probe = log.database().close_probe();
+        let sizes = Arc::clone(&log.sizes);
         let core = RaftCore::new(me, settings, network.clone(), log, machine).await;
         let core = core.map_err(core_error)?;
         let pacemaker = Pacemaker::new(core.clone(), pace).await.map_err(core_error)?;
@@ -453,9 +459,11 @@ fn open(
     let applied = state.applied()?.last_log_id;
     log.reconcile(applied, state.installed())?;
     let snapshot = state.snapshots.current().and_then(|snapshot| snapshot.position());
-    let (held, purged) = (applied.max(snapshot), log.purged()?);
+    let held = applied.max(snapshot);
+    let purged = log.purged()?;
     if held < purged {
-        let (state, purged) = (held.map(|id| id.index), purged.map_or(0, |id| id.index));
+        let state = held.map(|id| id.index);
+        let purged = purged.map_or(0, |id| id.index);
         return Err(RaftError::Lost { path: dir.to_owned(), state, purged });
     }
     Ok((Arc::new(state), log))

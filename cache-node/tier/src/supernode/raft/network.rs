@@ -74,7 +74,8 @@ impl RaftNetwork {
 
     /// Logs when a super-node stops and resumes answering. `failure` is the cause if a call failed.
     fn note_call(&self, id: u64, node: &v1::RaftNode, failure: Option<&str>) {
-        let (mut failing, name) = (self.failing.lock(), &node.name);
+        let mut failing = self.failing.lock();
+        let name = &node.name;
         let Some(cause) = failure else {
             if failing.remove(&id).is_some_and(|mut reminder| reminder.reset()) {
                 tracing::info!(name, "super-node {name:?} answers again");
@@ -98,7 +99,8 @@ impl RaftNetwork {
 
     /// Notes a member's name and address.
     pub(super) fn learn(&self, info: &v1::NodeInfo) {
-        let (mut known, id) = (self.known.lock(), NodeId(info.node_id));
+        let mut known = self.known.lock();
+        let id = NodeId(info.node_id);
         if known.len() < MEMBERS_MAX || known.contains_key(&id) {
             known.insert(id, to_raft_node(info));
         }
@@ -210,7 +212,8 @@ impl<L> RaftPeer<L> {
     {
         // A leader that cannot write stops sending, so that the others elect a new one.
         self.pace.check_disk().map_err(Unreachable::from_string)?;
-        let (is_heartbeat, began_ms) = (request.entries.is_empty(), (self.pace.now_ms)());
+        let is_heartbeat = request.entries.is_empty();
+        let began_ms = (self.pace.now_ms)();
         let limits = if is_heartbeat { HEARTBEAT_DEADLINE_MS } else { APPEND_DEADLINE_MS };
         let margin_ms = self.pace.margin_ms().max(2 * self.appends.read_ms(began_ms));
         let deadline = ms((limits.start() + margin_ms).min(*limits.end()));
@@ -354,7 +357,8 @@ impl RpcLink {
             }
             Err(_) => {
                 note(Some("no answer in time"));
-                let (id, target) = (self.network.me.0, self.target);
+                let id = self.network.me.0;
+                let target = self.target;
                 Err(Timeout { action, id, target, timeout }.into())
             }
         }

@@ -257,7 +257,8 @@ mod tests {
 
     #[test]
     fn a_lost_leader_has_no_lease_but_its_successor_has() {
-        let (mut pace, lost) = (Pace::default(), Vote::new_committed(1, 2));
+        let mut pace = Pace::default();
+        let lost = Vote::new_committed(1, 2);
         pace.record_vote(5_000, lost);
         pace.end_lease(lost);
         pace.begin_sync(5_000);
@@ -275,7 +276,8 @@ mod tests {
     #[test]
     fn a_disk_is_hung_until_its_oldest_sync_returns() {
         let mut pace = Pace::default();
-        let (log, probe) = (pace.begin_sync(0), pace.begin_sync(10));
+        let log = pace.begin_sync(0);
+        let probe = pace.begin_sync(10);
         pace.end_sync(20, probe);
         assert!(!pace.disk_health(HUNG_MS).is_hung);
         assert_eq!(pace.disk_health(9_000), DiskHealth { sync_ms: 9_000, is_hung: true });

@@ -104,7 +104,8 @@ impl<C: WireConfig, M: RaftStateMachine<C>> Pacemaker<C, M> {
 
     /// Sends heartbeats and starts elections until the core stops.
     pub(super) async fn run(self: Arc<Self>, mut draw: impl FnMut() -> u8) {
-        let (mut random, mut is_first) = (draw(), true);
+        let mut random = draw();
+        let mut is_first = true;
         loop {
             let (vote, state, is_alone) = self.observe();
             let is_due = self.pace.with(|pace, now_ms| pace.is_election_due(now_ms, random));

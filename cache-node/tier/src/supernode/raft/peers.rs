@@ -106,7 +106,8 @@ impl Raft {
         from: NodeId,
         after: u64,
     ) -> Result<v1::SnapshotManifest, RpcError> {
-        let (started_at, mut client) = (clock::monotonic(), self.client(from)?);
+        let started_at = clock::monotonic();
+        let mut client = self.client(from)?;
         let request = v1::DescribeSnapshotRequest { node_id: self.me.0, after };
         loop {
             let described = client.describe_snapshot(request);

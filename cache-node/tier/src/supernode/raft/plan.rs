@@ -60,7 +60,7 @@ impl FromStr for MembershipVersion {
         };
         let (position, hash) = text.split_once('/').ok_or_else(wrong)?;
         let position = position.parse().map_err(|_| wrong())?;
-        let hash = u32::from_str_radix(hash, 16).ok().filter(|_| hash.len() == 8);
+        let hash = if hash.len() == 8 { u32::from_str_radix(hash, 16).ok() } else { None };
         Ok(Self { position, hash: hash.ok_or_else(wrong)? })
     }
 }
@@ -88,7 +88,7 @@ impl Configuration {
 
     /// The voters; `None` during a joint change.
     pub(crate) fn settled(&self) -> Option<&BTreeSet<NodeId>> {
-        self.voters.first().filter(|_| self.voters.len() == 1)
+        if self.voters.len() == 1 { self.voters.first() } else { None }
     }
 
     /// Whether a quorum of `alive` is left: a majority of every voter set.
@@ -229,9 +229,12 @@ pub(crate) fn plan(
     change: RequestedChange,
     expected: Option<MembershipVersion>,
 ) -> Result<MembershipStep, RefusalReason> {
-    let Some(voters) = current.settled().filter(|_| !facts.in_flight) else {
+    let Some(voters) = current.settled() else {
         return Err(RefusalReason::InFlight);
     };
+    if facts.in_flight {
+        return Err(RefusalReason::InFlight);
+    }
     let planner = ChangePlanner { now: current, voters, facts };
     // A repeated request after an unknown outcome is not stale.
     if planner.is_done(change) {
@@ -261,7 +264,10 @@ pub(crate) fn finish_joint(
     current: &Configuration,
     held: impl Fn(NodeId) -> bool,
 ) -> Option<Configuration> {
-    let target = current.voters.last().filter(|_| current.voters.len() > 1)?;
+    let target = current.voters.last()?;
+    if current.voters.len() <= 1 {
+        return None;
+    }
     let demoted = current.voters.iter().flatten().filter(|id| !target.contains(id) && held(**id));
     let mut learners = current.learners.clone();
     learners.extend(demoted.map(|id| (*id, true)));
@@ -409,7 +415,9 @@ impl ChangePlanner<'_> {
         self.check_up_to_date(id)?;
         // In a short log, even an empty learner lacks few entries. But it knows only the leader
         // that added it, and would refuse the calls of the next one.
-        match self.facts.lag.get(&id).filter(|_| self.facts.lack_membership.contains(&id)) {
+        let lag_without_membership =
+            if self.facts.lack_membership.contains(&id) { self.facts.lag.get(&id) } else { None };
+        match lag_without_membership {
             Some(entries) => Err(RefusalReason::Behind { id, entries: *entries }),
             None => Ok(()),
         }

@@ -57,7 +57,8 @@ impl IncomingSnapshot {
         local_snapshot: Option<SnapshotDir>,
         fetch: impl Fn(Bytes, u64) -> P,
     ) -> Result<SnapshotDir, RpcError> {
-        let (this, wanted) = (self.clone(), manifest.clone());
+        let this = self.clone();
+        let wanted = manifest.clone();
         self.run_blocking(move || this.prepare(&wanted, local_snapshot.as_ref())).await?;
         for file in &manifest.files {
             let path = self.path(file);
@@ -136,7 +137,8 @@ impl IncomingSnapshot {
         }
         let mut present_bytes = 0;
         for file in &manifest.files {
-            let (path, part) = (self.path(file), self.path(file).with_extension(PART));
+            let path = self.path(file);
+            let part = self.path(file).with_extension(PART);
             let length = |path: &Path| path.metadata().map_or(0, |found| found.len());
             if !path.exists()
                 && let Some(same) =

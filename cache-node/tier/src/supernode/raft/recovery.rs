@@ -183,7 +183,9 @@ impl RecoveryPlan {
         let invalid = || RaftError::Core(format!("{}: cannot be read", path.display()));
         let mut words = text.split_whitespace();
         let mut number = || words.next().and_then(|word| word.parse().ok()).ok_or_else(invalid);
-        let (term, position, generation) = (number()?, number()?, number()?);
+        let term = number()?;
+        let position = number()?;
+        let generation = number()?;
         let token = words.next().ok_or_else(invalid)?.to_owned();
         Ok(Some(Self { term, position, generation, token }))
     }
@@ -291,9 +293,11 @@ impl SurvivorData {
     }
 
     async fn preview(&mut self, survivor: &Survivor) -> Result<RecoveryPreview, RecoveryError> {
-        let (meta, log) = (self.state.applied()?, self.log.get_log_state().await?);
+        let meta = self.state.applied()?;
+        let log = self.log.get_log_state().await?;
         let index = |id: Option<LogId>| id.map_or(0, |id| id.index);
-        let (applied, purged) = (index(meta.last_log_id), index(log.last_purged_log_id));
+        let applied = index(meta.last_log_id);
+        let purged = index(log.last_purged_log_id);
         if applied < purged {
             return Err(RecoveryError::Behind { state: applied, log: purged });
         }
@@ -311,7 +315,8 @@ impl SurvivorData {
         if !votes(&me.0) {
             let voters = dropped.iter().filter(|other| other.voter);
             let voters: Vec<&str> = voters.map(|other| other.name.as_str()).collect();
-            let (name, voters) = (survivor.name.clone(), voters.join(", "));
+            let name = survivor.name.clone();
+            let voters = voters.join(", ");
             return Err(RecoveryError::NoVoter { name, voters });
         }
         if !dropped.iter().any(|other| other.voter) && !survivor.is_restored {
@@ -355,7 +360,8 @@ impl SurvivorData {
             self.apply_rest().await?;
             self.make_only_voter(at, me, plan.token.starts_with(RESTORED_PREFIX))?;
         }
-        let (state, log) = (Arc::clone(&self.state), self.log.clone());
+        let state = Arc::clone(&self.state);
+        let log = self.log.clone();
         let begin = move || begin_log(&state, &log, at, me.0);
         tasks::blocking("raft recovery", begin).await.map_err(super::core_error)?
     }

@@ -219,7 +219,8 @@ impl Raft {
         from: NodeId,
         manifest: v1::SnapshotManifest,
     ) -> Result<SnapshotDir, RpcError> {
-        let (client, node_id) = (self.client(from)?, self.me.0);
+        let client = self.client(from)?;
+        let node_id = self.me.0;
         let fetch = |hash: Bytes, offset| {
             let mut client = client.clone();
             async move {

@@ -169,7 +169,8 @@ pub(super) fn check_manifest(manifest: &v1::SnapshotManifest) -> Result<u64, Wir
     if manifest.files.len() > FILES_MAX {
         return Err(WireError::field("files", manifest.files.len(), "at most 16384"));
     }
-    let (mut names, mut total) = (BTreeSet::new(), 0_u64);
+    let mut names = BTreeSet::new();
+    let mut total = 0_u64;
     for file in &manifest.files {
         let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_');
         let named = file.name.bytes().all(plain)
@@ -220,7 +221,8 @@ pub(super) fn describe(
     let mut files = Vec::new();
     for entry in std::fs::read_dir(directory)? {
         let entry = entry?;
-        let (path, name) = (entry.path(), entry.file_name().to_string_lossy().into_owned());
+        let path = entry.path();
+        let name = entry.file_name().to_string_lossy().into_owned();
         if name.starts_with(INFO_LOG) {
             std::fs::remove_file(path)?;
             continue;

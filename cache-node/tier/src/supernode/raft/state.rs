@@ -136,7 +136,8 @@ impl StateStore {
         group: &[(u64, v1::CommandBatch)],
         meta: &Meta,
     ) -> io::Result<Vec<Vec<v1::CommandReply>>> {
-        let (db, mut batch) = (self.index.db(), WriteBatch::default());
+        let db = self.index.db();
+        let mut batch = WriteBatch::default();
         let replies = if group.is_empty() {
             Vec::new()
         } else {

@@ -73,7 +73,8 @@ async fn a_tier_outlives_its_leader() {
     assert_eq!(redirect.address, one.info.cluster_address);
 
     // The leader is lost: the others agree on a new one and go on.
-    let (name, id) = (one.info.name.clone(), one.info.node_id);
+    let name = one.info.name.clone();
+    let id = one.info.node_id;
     let proposals = async {
         let mut position = 0;
         for tag in 10..40 {

@@ -28,7 +28,8 @@ impl Raft {
         let replicated = metrics.replication.unwrap_or_default().into_iter();
         let voters: Vec<u64> = metrics.membership_config.voter_ids().collect();
         let others = replicated.filter(|(id, _)| *id != self.me.0 && voters.contains(id));
-        match others.max_by_key(|(_, upto)| *upto).filter(|_| self.is_leader()) {
+        let successor = if self.is_leader() { others.max_by_key(|(_, upto)| *upto) } else { None };
+        match successor {
             Some((successor, _)) => self.transfer_leadership(NodeId(successor)).await.map(drop),
             None => Ok(()),
         }

@@ -104,7 +104,8 @@ pub(super) fn spawn_watcher(
     let tasks_to_stop = tasks.clone();
     tasks.spawn_until_stopped("raft-watch", async move {
         let mut leader = None;
-        let (mut led_since, mut has_vanished) = (None, false);
+        let mut led_since = None;
+        let mut has_vanished = false;
         loop {
             let mut metrics = source.borrow_watched().clone();
             if has_vanished {
@@ -151,8 +152,10 @@ mod tests {
 
     #[test]
     fn a_sole_voter_has_a_quorum_while_it_is_the_leader() {
-        let (me, other) = (NodeId(1), NodeId(2));
-        let (then, within) = (clock::monotonic(), Duration::from_secs(2));
+        let me = NodeId(1);
+        let other = NodeId(2);
+        let then = clock::monotonic();
+        let within = Duration::from_secs(2);
         let later = then + within;
         let sole = TierState {
             leader: Some(me),

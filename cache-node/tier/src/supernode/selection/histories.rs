@@ -183,7 +183,9 @@ impl SelectionWorld {
             let node = self.node(into);
             assert!(node.up && node.eligible && !node.voter, "{at}: promotes an unsuitable node");
         }
-        if let Some(out) = out.filter(|_| why == SelectionReason::LOST) {
+        if let Some(out) = out
+            && why == SelectionReason::LOST
+        {
             let away_ms = self.now_ms - self.away_since_ms.get(&out).copied().unwrap_or(u64::MAX);
             assert!(away_ms >= self.wanted.replace_after_ms, "{at}: away for {away_ms} ms");
         }
@@ -191,7 +193,9 @@ impl SelectionWorld {
 
     /// Checks that the faults explain the number of changes.
     fn check_change_counts(&self) {
-        let (seed, wanted, counted) = (self.seed, self.wanted, &self.counted);
+        let seed = self.seed;
+        let wanted = self.wanted;
+        let counted = &self.counted;
         let at = |what: &str| format!("seed {seed}, {wanted:?}: {what}: {:?}", counted.changes);
         assert_eq!(self.voters(), wanted.voters, "{}", at("not as many voters as wanted"));
         let lost = counted.changes(SelectionReason::LOST);
@@ -225,7 +229,9 @@ fn invariants_hold_over_many_histories_at_length() {
 }
 
 fn run_histories(count: u64) {
-    let (mut absences, mut leaders, mut failed) = (0, 0, 0);
+    let mut absences = 0;
+    let mut leaders = 0;
+    let mut failed = 0;
     let mut changes: BTreeMap<&'static str, u64> = BTreeMap::new();
     for seed in 1..=count {
         let mut world = SelectionWorld::new(seed);

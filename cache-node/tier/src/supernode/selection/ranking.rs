@@ -81,7 +81,8 @@ impl<'a> Ranking<'a> {
 
     /// Whether enough voters are up before and after the change.
     pub(super) fn is_safe(&self, VoterChange { into, out, .. }: VoterChange) -> bool {
-        let (count, joins) = (self.voters.len(), usize::from(into.is_some()));
+        let count = self.voters.len();
+        let joins = usize::from(into.is_some());
         let up = self.voters.iter().filter(|voter| voter.up).count();
         let stays_up = self.voters.iter().filter(|v| v.up && Some(v.id) != out).count();
         let count_then = count + joins - usize::from(out.is_some());

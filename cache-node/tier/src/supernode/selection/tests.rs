@@ -27,7 +27,8 @@ impl ModelTier {
         let nodes = (1..=count).map(|id| Candidate { voter: id == 1, ..node(id) }).collect();
         let selection = VoterSelection::new(wanted);
         let me = NodeId(1);
-        let (changes, waits) = (Vec::new(), SelectionReason::SETTLED);
+        let changes = Vec::new();
+        let waits = SelectionReason::SETTLED;
         Self { now_ms: 0, step_ms: STEP_MS, me, selection, nodes, changes, wait_reason: waits }
     }
 
@@ -61,7 +62,8 @@ impl ModelTier {
 
     fn step(&mut self) {
         let quorum = self.quorum();
-        let (now_ms, me) = (self.now_ms, self.me);
+        let now_ms = self.now_ms;
+        let me = self.me;
         let input = SelectionInput { now_ms, me, quorum, candidates: &self.nodes };
         let action = self.selection.decide(&input);
         if let Some(out) = action.out {
@@ -156,7 +158,8 @@ fn lost_voter_is_replaced_by_the_best_standby_in_one_change() {
 fn node_whose_promotion_failed_is_skipped_for_a_while() {
     let mut tier = ModelTier::new(4, WANTED);
     let decide = |tier: &mut ModelTier| {
-        let (now_ms, me) = (tier.now_ms, tier.me);
+        let now_ms = tier.now_ms;
+        let me = tier.me;
         tier.selection.decide(&SelectionInput { now_ms, me, quorum: true, candidates: &tier.nodes })
     };
     assert_eq!(decide(&mut tier), promotion(NodeId(2), SelectionReason::TOO_FEW));

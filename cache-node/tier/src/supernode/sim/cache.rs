@@ -175,9 +175,10 @@ impl SimNode {
 
     /// Copies this node with its disk to the host `id`.
     pub(super) fn clone_to(&self, id: u64, clock: SimClock) -> Arc<Self> {
-        let (world, member) = (Arc::clone(&self.world), self.member);
-        let (soft, disk) =
-            (Mutex::new(NodeMemory::after(0, None)), self.disk(|disk| disk.clone()).into());
+        let world = Arc::clone(&self.world);
+        let member = self.member;
+        let soft = Mutex::new(NodeMemory::after(0, None));
+        let disk = self.disk(|disk| disk.clone()).into();
         Arc::new(Self { world, id, member, clock, process: Mutex::default(), memory: soft, disk })
     }
 

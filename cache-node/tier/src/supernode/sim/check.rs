@@ -189,7 +189,8 @@ impl SafetyChecker {
     /// Records that a new tier begins with these voters. The logs of the old tier no longer apply.
     pub(super) fn refounded(&self, voters: &[u64]) {
         let mut state = self.0.lock();
-        let (disks, lost) = (std::mem::take(&mut state.disks), std::mem::take(&mut state.lost));
+        let disks = std::mem::take(&mut state.disks);
+        let lost = std::mem::take(&mut state.lost);
         let violations = std::mem::take(&mut state.violations);
         let configs = vec![voters.iter().copied().collect()];
         *state = SafetyState { disks, lost, violations, configs, ..SafetyState::default() };

@@ -170,7 +170,8 @@ pub(super) async fn purge_once(world: &Arc<SimWorld>, number: u64, rng: &mut Sim
     let key = rng.below(u64::from(world.plan.keys)) as u8;
     if !rng.one_in(4) {
         let version = world.publish_at_origin(key);
-        let (op, now) = (KeyOp::Update(version), now_us());
+        let op = KeyOp::Update(version);
+        let now = now_us();
         world.trace_event(format_args!("the origin has {key} version {version}"));
         world.histories.record_key_op(key, TimedOp { op, called: now, returned: Some(now) });
     }

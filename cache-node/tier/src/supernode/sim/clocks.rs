@@ -52,7 +52,8 @@ impl SimPlan {
 impl SimNode {
     /// This node's clock for lifetimes, in Unix milliseconds.
     pub(super) fn unix_ms(&self) -> u64 {
-        let (wall_ms, running_ms) = (self.clock.wall_ms(), self.clock.mono_ms());
+        let wall_ms = self.clock.wall_ms();
+        let running_ms = self.clock.mono_ms();
         if self.world.is_planted(PlantedBug::LifetimesFollowWallClock) {
             return wall_ms;
         }
@@ -84,7 +85,8 @@ impl SimNode {
     pub(super) fn check_age(&self, object: &SimObject, called_us: u64) {
         let age_ms = called_us.saturating_sub(object.created_us) / 1_000;
         if age_ms > object.freshness.lifetime_ms + TOLERANCE_MS {
-            let (node, key) = (self.id, object.key);
+            let node = self.id;
+            let key = object.key;
             let what = format!("{node} serves key {key} at the age of {age_ms} ms");
             self.world.check.report_violation(LIFETIME_HOLDS, what);
         }

@@ -70,7 +70,8 @@ impl SimFaultInjector {
             log: LogDisk::new(self.world.rng.fork("log disk", id)),
             state: StateDisk::new(self.world.rng.fork("state disk", id)),
         };
-        let (clock, tier) = (Arc::new(self.clock(id)), self.state.lock().tier);
+        let clock = Arc::new(self.clock(id));
+        let tier = self.state.lock().tier;
         SimHost { id, disks, clock, tier, replaces_lost: false }
     }
 
@@ -343,7 +344,8 @@ impl SimFaultInjector {
             let granted = self.world.check.granted_after(granted_count);
             granted_count += granted.len();
             for voter in granted {
-                let (me, down_ms) = (self.clone(), rng.between((5, 120)));
+                let me = self.clone();
+                let down_ms = rng.between((5, 120));
                 spawn_outside(async move {
                     me.stop_for(voter, true, down_ms).await;
                 });

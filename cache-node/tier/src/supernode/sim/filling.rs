@@ -75,7 +75,8 @@ impl SimNode {
         }
         // Without a session lease, an object that was fetched for an earlier request may have been
         // purged since.
-        let (called, trusts) = (now_us(), self.knows_all_purges());
+        let called = now_us();
+        let trusts = self.knows_all_purges();
         for attempt in 0..ATTEMPTS_MAX {
             let pause_ms = if attempt == 0 { 0 } else { (20 << (attempt - 1).min(5)).min(1_000) };
             self.clock.sleep(pause_ms).await;
@@ -120,7 +121,8 @@ impl SimNode {
             since: 0,
         };
         for _ in 0..4 {
-            let (asked_us, known) = (now_us(), self.fence_position());
+            let asked_us = now_us();
+            let known = self.fence_position();
             // A follower may learn of the lease before its holder does.
             self.memory(|soft| soft.expected.insert(key));
             let outcome = self.acquire(&ask, known).await;
@@ -247,7 +249,8 @@ impl SimNode {
     /// Fetches an object that another node holds or is fetching.
     async fn pull(&self, key: u8, from: NodeId, lease: Option<LeaseId>) -> Option<SimObject> {
         let give = move |cache: Arc<Self>| async move {
-            let (time_ms, from_us) = (cache.unix_ms(), now_us());
+            let time_ms = cache.unix_ms();
+            let from_us = now_us();
             let object = cache.serve_peer(key, lease).await?;
             Some(DatedObject { object, time_ms, held_us: (from_us, now_us()) })
         };
@@ -275,7 +278,8 @@ impl SimNode {
             return None;
         }
         self.write_to_disk(&object);
-        let (cache, copy) = (Arc::clone(self), object.clone());
+        let cache = Arc::clone(self);
+        let copy = object.clone();
         self.process().spawn(async move { cache.announce(&copy).await });
         Some(object)
     }
@@ -321,7 +325,8 @@ impl SimNode {
         self.clock.sleep(ms / 2).await;
         // The origin responds with the version that it has when the request arrives.
         let version = self.world.version(key);
-        let (freshness, created_us) = (self.date_response(), now_us());
+        let freshness = self.date_response();
+        let created_us = now_us();
         self.clock.sleep(ms - ms / 2).await;
         let failed = rng.one_in(20);
         let object = SimObject { key, version, fence_position, freshness, created_us, asked_us };

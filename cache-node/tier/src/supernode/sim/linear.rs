@@ -80,7 +80,9 @@ impl<M: Model> OrderSearch<'_, M> {
     /// Returns the operations that may come next, with a known and with an unknown outcome, and the
     /// first remaining one.
     fn candidates(&self, from: usize) -> (Vec<usize>, Vec<usize>, usize) {
-        let (mut known, mut unknown, mut first) = (Vec::new(), Vec::new(), None);
+        let mut known = Vec::new();
+        let mut unknown = Vec::new();
+        let mut first = None;
         // An operation cannot come before one that returned before it was called.
         let mut limit = u64::MAX;
         for at in (from..self.order.len()).filter(|at| !self.is_done(*at)) {
@@ -209,7 +211,8 @@ mod tests {
 
     #[test]
     fn overlapping_operations_may_take_either_order() {
-        let (w, r) = (Op::Write, Op::Read);
+        let w = Op::Write;
+        let r = Op::Read;
         assert_eq!(check_register(&[]), Linearizability::Linearizable);
         assert_eq!(
             check_register(&[(w(1), 0, Some(9)), (r(0), 1, Some(2))]),
@@ -229,7 +232,8 @@ mod tests {
 
     #[test]
     fn stale_and_lost_values_are_found() {
-        let (w, r) = (Op::Write, Op::Read);
+        let w = Op::Write;
+        let r = Op::Read;
         assert_eq!(
             check_register(&[(w(1), 0, Some(1)), (r(0), 2, Some(3))]),
             Linearizability::Broken(1)
@@ -244,7 +248,8 @@ mod tests {
 
     #[test]
     fn an_unknown_outcome_may_happen_late_or_never() {
-        let (w, r) = (Op::Write, Op::Read);
+        let w = Op::Write;
+        let r = Op::Read;
         let unknown = (w(1), 0, None);
         assert_eq!(check_register(&[unknown, (r(0), 2, Some(3))]), Linearizability::Linearizable);
         assert_eq!(

@@ -60,7 +60,9 @@ impl Summary {
     pub(super) fn text(&self) -> String {
         let t = &self.totals;
         let mut text = String::new();
-        let (hours, seeds, took) = (t.virtual_us / 3_600_000_000, self.seeds, self.took.as_secs());
+        let hours = t.virtual_us / 3_600_000_000;
+        let seeds = self.seeds;
+        let took = self.took.as_secs();
         // Writing to a string cannot fail.
         let _ = writeln!(text, "{seeds} seeds, {hours} virtual hours, in {took} s");
         let _ = writeln!(
@@ -91,7 +93,8 @@ pub(super) fn describe(outcome: &SeedOutcome) -> String {
     let mut text = format!("\nseed {}: replay with `make sim SEED={0}`\n", outcome.seed);
     for violation in &outcome.violations {
         let at = violation.at_us;
-        let (s, us) = (at / 1_000_000, at % 1_000_000);
+        let s = at / 1_000_000;
+        let us = at % 1_000_000;
         let _ = writeln!(text, "  {s}.{us:06} {}: {}", violation.invariant, violation.what);
     }
     for event in &outcome.last {

@@ -141,7 +141,9 @@ impl Net {
         let twice = doubles && self.0.lock().rng.one_in(TWICE_ONE_IN);
         for _ in 0..=usize::from(twice) {
             let Some(us) = self.travel(from, to, true) else { continue };
-            let (net, arrive, sender) = (self.clone(), arrive.clone(), Arc::clone(&sender));
+            let net = self.clone();
+            let arrive = arrive.clone();
+            let sender = Arc::clone(&sender);
             spawn_outside(async move {
                 sleep_us(us).await;
                 net.deliver(from, to, doubles, arrive, sender).await;
@@ -196,7 +198,8 @@ impl Net {
         S: Send + 'static,
         R: Send + 'static,
     {
-        let (outgoing, incoming) = (self.direction(from, to), self.direction(to, from));
+        let outgoing = self.direction(from, to);
+        let incoming = self.direction(to, from);
         (
             StreamEnd { up: outgoing.0, down: incoming.1 },
             StreamEnd { up: incoming.0, down: outgoing.1 },

@@ -185,7 +185,8 @@ impl SimSuperNode {
         let commands = vec![v1::Command { command: Some(command) }];
         let batch = v1::CommandBatch { commands };
         if self.world.is_planted(PlantedBug::AckBeforeCommit) {
-            let (raft, batch) = (self.raft.clone(), batch.clone());
+            let raft = self.raft.clone();
+            let batch = batch.clone();
             if self.raft.facts().leader == Some(self.id) {
                 self.process.spawn(async move { drop(raft.write(batch).await) });
                 return Some((self.raft.facts().last, v1::CommandReply::default()));
@@ -221,7 +222,8 @@ impl SimSuperNode {
             let joint = leader == Some(self.id) && configs.len() > 1;
             let current = joint.then_some((term, configs));
             // Not at the first check: the change may still be between its two steps.
-            if let Some((_, configs)) = current.as_ref().filter(|_| current == previous)
+            if let Some((_, configs)) = current.as_ref()
+                && current == previous
                 && let Some(target) = configs.last()
             {
                 let result = self.raft.change_voters(target.clone()).await;

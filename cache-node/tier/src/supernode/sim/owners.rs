@@ -31,7 +31,7 @@ impl SimNode {
     fn vouch_for(&self, object: &SimObject) -> Option<u64> {
         let position =
             object.with_fence_subject(|of| self.memory(|soft| soft.fences.vouch_for(of)));
-        position.filter(|_| self.knows_all_purges())
+        if self.knows_all_purges() { position } else { None }
     }
 
     fn admits_exchanged(&self, object: &SimObject, vouched: u64) -> bool {
@@ -42,10 +42,14 @@ impl SimNode {
 
     /// Borrows the owner's object.
     pub(super) async fn read_from_owner(&self, key: u8) -> Option<SimObject> {
-        let owner = self.find_other_owner(key).filter(|_| self.stored(key).is_none())?;
+        let owner = self.find_other_owner(key)?;
+        if self.stored(key).is_some() {
+            return None;
+        }
         let give = move |owner: Arc<Self>| async move {
             let object = owner.stored(key)?;
-            let (time_ms, held_us) = (owner.unix_ms(), (now_us(), now_us()));
+            let time_ms = owner.unix_ms();
+            let held_us = (now_us(), now_us());
             Some((owner.vouch_for(&object)?, DatedObject { object, time_ms, held_us }))
         };
         let asked_ms = self.unix_ms();
@@ -61,8 +65,13 @@ impl SimNode {
     /// object.
     pub(super) async fn store_at_owner(&self, object: &SimObject) -> Option<NodeId> {
         let is_on_disk = self.disk(|disk| disk.objects.contains_key(&object.key));
-        let owner = self.find_other_owner(object.key).filter(|_| !is_on_disk)?;
-        let (vouched, time_ms, object) = (self.vouch_for(object)?, self.unix_ms(), object.clone());
+        let owner = self.find_other_owner(object.key)?;
+        if is_on_disk {
+            return None;
+        }
+        let vouched = self.vouch_for(object)?;
+        let time_ms = self.unix_ms();
+        let object = object.clone();
         if !self.admits(&object, 0) {
             return None;
         }

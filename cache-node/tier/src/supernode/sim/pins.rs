@@ -79,10 +79,12 @@ pub(super) fn find_violation(
     mut rng: SimRng,
     planted: Option<PlantedBug>,
 ) -> Option<(&'static str, String)> {
-    let (count, copies) = (rng.between((3, 6)), rng.between((1, 3)) as usize);
+    let count = rng.between((3, 6));
+    let copies = rng.between((1, 3)) as usize;
     let node = |_| SimKeeper { zone: rng.below(ZONES) as u32, ..SimKeeper::default() };
     let nodes = (0..count).map(node).collect();
-    let (messages, is_exposed) = (Vec::new(), [false; OBJECTS]);
+    let messages = Vec::new();
+    let is_exposed = [false; OBJECTS];
     let mut world = KeeperWorld { rng, planted, copies, nodes, messages, is_exposed };
     for copy in &mut world.nodes[0].copies {
         (copy.is_stored, copy.is_protected) = (true, true);
@@ -141,7 +143,8 @@ impl KeeperWorld {
         match self.rng.below(100) {
             0..50 if !self.messages.is_empty() => {
                 let at = self.rng.below(self.messages.len() as u64) as usize;
-                let (mut message, is_lost) = (self.messages.swap_remove(at), self.rng.one_in(10));
+                let mut message = self.messages.swap_remove(at);
+                let is_lost = self.rng.one_in(10);
                 if is_lost {
                     message.answer = Some(KeepAnswer::Pending);
                 }

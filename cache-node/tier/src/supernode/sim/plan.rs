@@ -246,7 +246,8 @@ impl SimPlan {
     }
 
     fn choose_accident(&mut self, rng: &mut SimRng) -> SimAccident {
-        let (kind, age_ms) = (self.seed / ACCIDENTS_EVERY % 7, rng.between((1_000, 6_000)));
+        let kind = self.seed / ACCIDENTS_EVERY % 7;
+        let age_ms = rng.between((1_000, 6_000));
         if kind == 6 {
             self.loses_index = true;
             return SimAccident::RestoredTier {

@@ -37,8 +37,11 @@ pub(super) enum RestoreStage {
 impl SimSuperNode {
     /// Whether the log has everything that a node has seen.
     pub(super) async fn has_entries_seen_by(&self, hello: &v1::Hello) -> bool {
-        let mark =
-            hello.mark.filter(|_| !self.world.is_planted(PlantedBug::RestoreJudgedByPosition));
+        let mark = if self.world.is_planted(PlantedBug::RestoreJudgedByPosition) {
+            None
+        } else {
+            hello.mark
+        };
         let Ok(is_restored) = is_log_restored(self, &v1::Hello { mark, ..hello.clone() }).await
         else {
             return false;

@@ -57,7 +57,8 @@ pub(super) fn run(plan: SimPlan, planted: Option<PlantedBug>, follow: bool) -> S
         simulated::run(seed, async move {
             let faults = SimFaultInjector::new(&watched);
             run_history(&watched, &faults).await;
-            let (at, counts) = (now_us(), faults.counts());
+            let at = now_us();
+            let counts = faults.counts();
             watched.end();
             (at, counts)
         })

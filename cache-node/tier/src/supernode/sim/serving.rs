@@ -217,8 +217,8 @@ impl SimSuperNode {
     pub(super) async fn purge(self: Arc<Self>, matcher: v1::FenceMatcher) -> Option<u64> {
         let fenced = FenceRule::try_from(&matcher).ok()?;
         let position = purge::purge(&*self, &fenced, 0).await.ok()?.position;
-        let (node, event) =
-            (Arc::clone(&self), Command::RecordHistory(position.to_string().into()));
+        let node = Arc::clone(&self);
+        let event = Command::RecordHistory(position.to_string().into());
         self.process.spawn(async move { node.submit(event).await });
         Some(position)
     }
@@ -292,7 +292,9 @@ impl Home for SimSuperNode {
     }
 
     fn on_decision(&self, ask: &KeyQuery, decision: &LeaseDecision) {
-        let (key, requester, since) = (number_of(&ask.key), ask.node.0, ask.since);
+        let key = number_of(&ask.key);
+        let requester = ask.node.0;
+        let since = ask.since;
         let answer = decision.answer;
         let event =
             format_args!("{} answers {requester} for key {key} since {since}: {answer:?}", self.id);

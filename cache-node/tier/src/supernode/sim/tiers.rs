@@ -39,7 +39,8 @@ impl SimFaultInjector {
             return true;
         }
         // The new tier's terms also start above those of the lost tier.
-        let (index, term) = (tier.first_position(), tier.first_position());
+        let index = tier.first_position();
+        let term = tier.first_position();
         let state = StateDisk::founded(self.world.rng.fork("state disk", by), by, term, index);
         match state {
             Ok(state) => {

@@ -348,12 +348,14 @@ impl Transport for SimTransport {
         message: RaftMessage,
         ms: u64,
     ) -> BoxFuture<'static, Option<RaftMessage>> {
-        let (world, me) = (self.world.clone(), self.me);
+        let world = self.world.clone();
+        let me = self.me;
         Box::pin(async move {
             let net = world.upgrade()?.net.clone();
             let arrive = move || {
                 let node = world.upgrade()?.super_node(to)?;
-                let (raft, message) = (node.raft.clone(), message.clone());
+                let raft = node.raft.clone();
+                let message = message.clone();
                 // As in gRPC, a handler ends with its call.
                 delivery(node.process.clone(), async move {
                     within_ms(ms, raft.handle(message)).await?.ok()

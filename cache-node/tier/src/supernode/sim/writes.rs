@@ -79,7 +79,8 @@ async fn query(world: &Arc<SimWorld>, url: &v1::WrittenUrl) -> Vec<(u64, bool)> 
 /// Returns whether a super-node has answered both a write and a fill without either seeing the other.
 /// A super-node that has restarted in between must report that it may have forgotten writes.
 async fn race(world: &Arc<SimWorld>, url: &v1::WrittenUrl, fill: v1::ReportFillRequest) -> bool {
-    let (delay_ms, began_us) = (url.variants % 20, now_us());
+    let delay_ms = url.variants % 20;
+    let began_us = now_us();
     let origin_ms = if url.variants.is_multiple_of(3) { WRITE_EVERY_MS } else { 0 };
     let report = move |node: Arc<SimSuperNode>| {
         let fill = fill.clone();

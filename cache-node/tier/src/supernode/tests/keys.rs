@@ -57,7 +57,8 @@ async fn local_replica_returns_only_fresh_objects_that_no_purge_covers() {
     let tier = rig.single().await;
     let mut a = rig.member("a", 11, &tier).await;
     let find = |n, fence_position| {
-        let (key, node_id) = (key(n).to_wire(), 12);
+        let key = key(n).to_wire();
+        let node_id = 12;
         let request = v1::AcquireRequest { key, node_id, fence_position, ..Default::default() };
         tier.node.find_fresh_object(&request)
     };

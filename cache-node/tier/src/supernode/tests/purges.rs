@@ -104,7 +104,8 @@ async fn a_purge_waits_until_leases_of_a_lost_tier_have_expired() {
     let reply =
         tokio::time::timeout(TIMEOUT, purge_site(a.client.clone(), 11, "docs")).await.unwrap();
     assert_eq!(reply.nodes_acknowledged, 1);
-    let (waited, lease) = (clock::since(begun), Duration::from_millis(TIMING.lease_ms()));
+    let waited = clock::since(begun);
+    let lease = Duration::from_millis(TIMING.lease_ms());
     assert!(waited >= lease, "leases of the lost tier may still hold after {waited:?}");
     tier.kill().await;
 }

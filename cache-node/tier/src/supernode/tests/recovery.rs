@@ -36,7 +36,9 @@ async fn survivor_recovers_the_tier_and_dropped_members_are_refused() {
     publish(&rig, &two).await;
     eventually("the head is here", || one.node.index.head(&key(1)).unwrap().is_some()).await;
     let old_term = one.node.status().term;
-    let (data, two_data, three_data) = (one.kill().await, two.kill().await, three.kill().await);
+    let data = one.kill().await;
+    let two_data = two.kill().await;
+    let three_data = three.kill().await;
 
     let one = survivor(&data, "s1", 1);
     let plan = inspect(&one).await.unwrap();
@@ -84,7 +86,8 @@ async fn survivor_recovers_the_tier_and_dropped_members_are_refused() {
     };
     let refused = rig.client("s2", &one).join(join).await.unwrap_err();
     assert_eq!(refused.code(), tonic::Code::PermissionDenied, "{refused:?}");
-    let (two_data, _) = (two.kill().await, three.kill().await);
+    let two_data = two.kill().await;
+    let _ = three.kill().await;
     let refused = rig.try_start("s2", 2, two_data, &[&one]).await.err().unwrap().to_string();
     assert!(refused.contains("recovered without this super-node"), "{refused}");
 
@@ -118,7 +121,9 @@ async fn recovery_refuses_a_sole_voter_and_foreign_data() {
 async fn old_tier_stops_when_it_meets_the_recovered_one() {
     let rig = TierRig::new();
     let [one, two, three] = three(&rig).await;
-    let (data, two_data, three_data) = (one.kill().await, two.kill().await, three.kill().await);
+    let data = one.kill().await;
+    let two_data = two.kill().await;
+    let three_data = three.kill().await;
     let one = survivor(&data, "s1", 1);
     recover(&one, &inspect(&one).await.unwrap().token).await.unwrap();
 
@@ -161,7 +166,8 @@ async fn a_second_tier_ends_when_it_meets_the_first() {
 }
 
 fn copy_disk(data: &TempDir) -> TempDir {
-    let (copy, mut command) = (TempDir::new().unwrap(), std::process::Command::new("cp"));
+    let copy = TempDir::new().unwrap();
+    let mut command = std::process::Command::new("cp");
     command.arg("-a").arg(data.path().join("raft")).arg(copy.path());
     assert!(command.status().unwrap().success());
     copy
@@ -174,7 +180,9 @@ async fn a_restored_majority_does_not_continue_the_log_of_another_voter() {
     for voter in [&one, &two, &three] {
         eventually("the history has begun", || voter.node.index.mark().is_some()).await;
     }
-    let (one_data, two_data, three_data) = (one.kill().await, two.kill().await, three.kill().await);
+    let one_data = one.kill().await;
+    let two_data = two.kill().await;
+    let three_data = three.kill().await;
     let snapshot = copy_disk(&two_data);
 
     // Two majorities commit entries, each with its own copy of the second voter's disk.
@@ -183,7 +191,8 @@ async fn a_restored_majority_does_not_continue_the_log_of_another_voter() {
     eventually("the log grows", || three.node.is_registered()).await;
     let mark = three.node.index.mark().unwrap();
     eventually("it is in touch", || three.node.status().in_touch).await;
-    let (_lost, three_data) = (two.kill().await, three.kill().await);
+    let _lost = two.kill().await;
+    let three_data = three.kill().await;
     let one = rig.start("s1", 1, one_data, &[]).await;
     let two = rig.start("s2", 2, snapshot, &[&one]).await;
     eventually("the restored log grows", || one.node.is_registered() && two.node.is_registered())

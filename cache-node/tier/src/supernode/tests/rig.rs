@@ -207,7 +207,8 @@ impl TestMember {
         fence_position: u64,
     ) -> Result<Self, RpcError> {
         let (up, queue) = mpsc::channel(16);
-        let (cluster_id, node) = ("test".into(), Some(info.clone()));
+        let cluster_id = "test".into();
+        let node = Some(info.clone());
         let hello = v1::Hello { cluster_id, node, fence_position, ..Default::default() };
         send(&up, session_up::Event::Hello(hello)).await;
         let mut down = client.session(ReceiverStream::new(queue)).await?.into_inner();
@@ -217,7 +218,8 @@ impl TestMember {
         };
         let probe = Arc::new(MemberProbe::default());
         let tasks = Tasks::new();
-        let (task_up, task_probe) = (up.clone(), probe.clone());
+        let task_up = up.clone();
+        let task_probe = probe.clone();
         tasks.spawn_until_stopped(
             "member",
             async move { run_member(task_up, down, task_probe).await },
@@ -446,7 +448,8 @@ impl v1::peer_server::Peer for FakeFiller {
 async fn a_super_node_is_not_released_while_its_state_is_open() {
     let rig = TierRig::new();
     let one = rig.single().await;
-    let (released, reader) = (one.node.released(), one.node.index.db());
+    let released = one.node.released();
+    let reader = one.node.index.db();
     let node = Arc::downgrade(&one.node);
     one.node.raft.shutdown().await;
     drop(one.node);

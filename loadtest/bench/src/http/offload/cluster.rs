@@ -88,7 +88,8 @@ impl OffloadCluster {
         let mut cluster = Self { edges: fronts.to_vec(), ..Self::default() };
         for number in 0..fronts.len() {
             let folder = folder.join(format!("nginx-{number}"));
-            let (config, log) = (folder.join("nginx.conf"), folder.join("nginx.log"));
+            let config = folder.join("nginx.conf");
+            let log = folder.join("nginx.log");
             fs::create_dir_all(&folder)?;
             fs::write(&config, sharded.format_config(&folder, number))?;
             let args = ["-c".as_ref(), config.as_os_str()];
@@ -106,7 +107,8 @@ impl OffloadCluster {
     /// Supplies nginx's `timer` caches with keys, at the rate at which the cache managers delete
     /// them. Runs until an error occurs.
     pub(super) async fn keep_managers_awake(&self) -> Result<std::convert::Infallible> {
-        let (clock, mut added) = (Clock::start(), 0);
+        let clock = Clock::start();
+        let mut added = 0;
         loop {
             let due = (clock.now() + MANAGER_SLEEP).as_millis() / MANAGER_INTERVAL.as_millis();
             for front in &self.edges {

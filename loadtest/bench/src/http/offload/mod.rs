@@ -142,7 +142,8 @@ async fn load_cluster(testbed: OffloadTestbed<'_>) -> Result<OffloadRun> {
     let origin_before = fetch_origin_totals(origin).await?;
     let servers_before = sum_usage(&cluster.server_pids)?;
     let tier_before = sum_usage(&cluster.super_node_pids)?;
-    let (clock, mut disk_samples) = (Clock::start(), Vec::new());
+    let clock = Clock::start();
+    let mut disk_samples = Vec::new();
     tokio::select! {
         sent = send_requests(plan, &cluster.edges, &plan.measured, Some("measuring")) => drop(sent?),
         Err(error) = sample_disk(cluster, &mut disk_samples) => return Err(error),
@@ -150,7 +151,8 @@ async fn load_cluster(testbed: OffloadTestbed<'_>) -> Result<OffloadRun> {
     let elapsed_s = clock.now().as_secs_f64();
     let (last_sample, ()) = tokio::join!(cluster.measure_disk_bytes(), sleep(SETTLE_TIME));
     disk_samples.push(last_sample?);
-    let (servers, tier) = (sum_usage(&cluster.server_pids)?, sum_usage(&cluster.super_node_pids)?);
+    let servers = sum_usage(&cluster.server_pids)?;
+    let tier = sum_usage(&cluster.super_node_pids)?;
     let fetched = fetch_origin_totals(origin).await?;
 
     let requests = plan.measured.len() as f64;
@@ -197,7 +199,8 @@ async fn start_origin(plan: &OffloadPlan, folder: &Path) -> Result<(ManagedProce
     let lifetime_s = plan.content.lifetime_s().unwrap_or(RUN_DEADLINE.as_secs());
     let max_age = format!("--max-age={lifetime_s}");
     let args = ["origin", "--listen=127.0.0.1:0", "--json", "--exit-with-parent", &seed, &max_age];
-    let (program, log) = (std::env::current_exe()?, folder.join("origin.log"));
+    let program = std::env::current_exe()?;
+    let log = folder.join("origin.log");
     let mut process = ManagedProcess::start("the origin", &program, &args, &log, true)?;
     let started: Value = process.read_json_line(ORIGIN_DEADLINE).await?;
     let url = started["listen"].as_str().context("the origin printed no address")?;

@@ -102,7 +102,8 @@ impl OffloadPlanner<'_> {
     }
 
     fn list_layer_sizes(&self, total_bytes: u64) -> Vec<u64> {
-        let (mut sizes, mut sum) = (Vec::new(), 0);
+        let mut sizes = Vec::new();
+        let mut sum = 0;
         while sum < total_bytes {
             let bytes = (pick_size(LAYER_SIZES_MIB, sizes.len()) << 20) / self.shrink as u64;
             sizes.push(bytes);
@@ -146,8 +147,10 @@ impl OffloadPlan {
     /// The percentage of measured requests that one LRU cache of the cluster's size would miss.
     /// Nothing expires in it, and each range is an object.
     pub(super) fn simulate_lru_pct(&self) -> f64 {
-        let (mut last_use, mut by_age) = (HashMap::new(), BTreeMap::new());
-        let (mut used_bytes, mut misses) = (0, 0);
+        let mut last_use = HashMap::new();
+        let mut by_age = BTreeMap::new();
+        let mut used_bytes = 0;
+        let mut misses = 0;
         for (now, request) in self.warm_up.iter().chain(&self.measured).enumerate() {
             let previous = last_use.insert(request, now);
             if previous.and_then(|time| by_age.remove(&time)).is_none() {
@@ -179,7 +182,8 @@ mod tests {
             let flags = OffloadFlags { seed: Some(seed), ..OffloadFlags::default() };
             planner(&flags).plan(OffloadContent::Web, servers)
         };
-        let (three, five) = (plan(1, 3), plan(1, 5));
+        let three = plan(1, 3);
+        let five = plan(1, 5);
         assert_eq!((three.warm_up.len(), three.measured.len()), (90_000, 90_000));
         assert_eq!((three.server_disk_bytes(), five.server_disk_bytes()), (160 << 20, 96 << 20));
         assert_eq!((three.connections(), five.connections()), (12, 15));

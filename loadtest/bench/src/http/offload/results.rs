@@ -157,7 +157,8 @@ pub(in crate::http) fn build_sections(
         peak use: disk_peak_bytes";
     let to_bar = |run: &OffloadRun| {
         let group = format!("{}, {} servers", run.content, run.servers);
-        let (name, is_shoal) = (run.system.to_string(), run.system == OffloadSystem::Shoal);
+        let name = run.system.to_string();
+        let is_shoal = run.system == OffloadSystem::Shoal;
         bar(&group, &name, is_shoal, run.origin_pct, format!("{} %", show_number(run.origin_pct)))
     };
     [

@@ -38,7 +38,9 @@ impl Deployment {
         plan: &WorkloadPlan,
     ) -> Result<Self> {
         let listen = |_| {
-            let (http1, http2, tls) = (free_address()?, free_address()?, Some(free_address()?));
+            let http1 = free_address()?;
+            let http2 = free_address()?;
+            let tls = Some(free_address()?);
             Ok(ServerAddresses { http1, http2, tls })
         };
         let addresses = (0..plan.servers).map(listen).collect::<Result<_>>()?;

@@ -109,8 +109,10 @@ async fn measure_round(
         Traffic::Lists { streams, .. } => Pace::Once { streams },
     };
     let lists = plan.round_lists(round);
-    let (logged_before, fetched_before) = (servers.logged_requests(), origin_requests(lab).await?);
-    let (before, clock) = (servers.usage(), Clock::start());
+    let logged_before = servers.logged_requests();
+    let fetched_before = origin_requests(lab).await?;
+    let before = servers.usage();
+    let clock = Clock::start();
     let requests = send(lab, servers, &plan, &lists, pace).await? as f64;
     let elapsed_s = clock.now().as_secs_f64();
     tokio::time::sleep(SETTLE_TIME).await;

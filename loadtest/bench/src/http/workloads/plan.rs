@@ -120,7 +120,8 @@ impl Workload {
                 WorkloadPlan { objects: 0, sizes: &[(20_000, 100)], traffic, ..small }
             }
             Self::Mixed => {
-                let (objects, traffic) = (count(100_000), lists(4, 6, 2_500, 5));
+                let objects = count(100_000);
+                let traffic = lists(4, 6, 2_500, 5);
                 let plan = WorkloadPlan { servers: 3, objects, sizes: WEB_SIZES, traffic, ..tls };
                 let memory_bytes = (plan.cached_bytes() / 10).max(MEMORY_BYTES_MIN);
                 WorkloadPlan { memory_bytes, ..plan }

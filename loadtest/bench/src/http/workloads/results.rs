@@ -62,7 +62,7 @@ pub fn summarize(runs: &[WorkloadRun]) -> Vec<WorkloadMedians> {
     }
     let summary = |(workload, server)| {
         let medians = median(workload, server)?;
-        let nginx = median(workload, Server::Nginx).filter(|_| server == Server::Shoal);
+        let nginx = if server == Server::Shoal { median(workload, Server::Nginx) } else { None };
         let ratio = nginx.map(|nginx| medians.requests_per_core_s / nginx.requests_per_core_s);
         Some(WorkloadMedians { medians, ratio })
     };

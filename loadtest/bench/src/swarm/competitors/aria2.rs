@@ -54,7 +54,9 @@ pub(super) async fn run(testbed: &CompetitorTestbed<'_>) -> Result<CompetitorOut
     }
     tokio::time::sleep(TRACKER_SETTLE_TIME).await;
     let processes = || clients.iter().map(|(_, process)| process);
-    let (before, used, clock) = (testbed.sent(), nodes_usage(processes()), Clock::start());
+    let before = testbed.sent();
+    let used = nodes_usage(processes());
+    let clock = Clock::start();
     let downloads = clients.iter().zip(rpcs).map(async |((host, _), mut rpc)| {
         let ended = match call(&mut rpc, "aria2.unpauseAll", "[]").await {
             Ok(_) => {
@@ -63,7 +65,8 @@ pub(super) async fn run(testbed: &CompetitorTestbed<'_>) -> Result<CompetitorOut
             }
             Err(error) => Err(error.to_string()),
         };
-        let (node, zone) = (host.name.clone(), host.zone.unwrap_or_default());
+        let node = host.name.clone();
+        let zone = host.zone.unwrap_or_default();
         SwarmDownload {
             node,
             zone,
@@ -84,7 +87,8 @@ pub(super) async fn run(testbed: &CompetitorTestbed<'_>) -> Result<CompetitorOut
 async fn start_tracker_and_seeder(
     testbed: &CompetitorTestbed<'_>,
 ) -> Result<(ManagedProcess, ManagedProcess, PathBuf)> {
-    let (host, size_bytes) = (testbed.lab.host(ORIGIN)?, testbed.scenario.size_bytes);
+    let host = testbed.lab.host(ORIGIN)?;
+    let size_bytes = testbed.scenario.size_bytes;
     let folder = testbed.folder.join(ORIGIN);
     std::fs::create_dir_all(&folder)?;
     let path = format!("/o/{size_bytes}/torrent");
@@ -97,7 +101,8 @@ async fn start_tracker_and_seeder(
     let jail = testbed.folder.join("tracker");
     std::fs::create_dir_all(&jail)?;
     std::fs::write(jail.join("torrents"), format!("{}\n", torrent.info_hash))?;
-    let (address, jail) = (host.address, jail.display());
+    let address = host.address;
+    let jail = jail.display();
     let args = format!("-i {address} -p {TRACKER_PORT} -P {TRACKER_PORT} -w /torrents -d");
     let args: Vec<_> = args.split(' ').map(str::to_owned).chain([jail.to_string()]).collect();
     let program = find_program(TRACKER, None).context(TRACKER)?;

@@ -105,14 +105,15 @@ struct CompetitorTestbed<'a> {
 /// Finds the programs that are needed, before anything is measured.
 pub(super) fn check(scenario: &SwarmScenario) -> Result<()> {
     let programs = [aria2::ARIA2, aria2::TRACKER];
-    for program in programs.iter().filter(|_| scenario.against.contains(&BuiltInCompetitor::Aria2))
-    {
-        find_program(program, None).with_context(|| {
+    if scenario.against.contains(&BuiltInCompetitor::Aria2) {
+        for program in programs.iter() {
+            find_program(program, None).with_context(|| {
             format!(
                 "--against: {program} is not on PATH; install it (Debian: apt-get install aria2 opentracker, or \
                  ci/deps.sh swarm)"
             )
         })?;
+        }
     }
     for CompetitorProgram { file, .. } in &scenario.against_program {
         ensure!(file.is_file(), "--against-program: there is no file {}", file.display());
@@ -169,7 +170,7 @@ async fn run(
     }
     let received_gb = times.count as f64 * scenario.size_bytes as f64 / 1e9;
     // Unknown if a client failed, because the bytes that its node received are not counted.
-    let complete = used.filter(|_| failures.is_empty());
+    let complete = if failures.is_empty() { used } else { None };
     Ok(CompetitorResults {
         name,
         times,

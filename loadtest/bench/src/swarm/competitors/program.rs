@@ -38,7 +38,8 @@ pub(super) async fn run(
     let url = format!("http://{}:{ORIGIN_PORT}{path}", testbed.lab.host(ORIGIN)?.address);
     let service_host = testbed.lab.host(SERVICE_HOST)?;
     let start = |role: &str, host: &LabHost| {
-        let (address, service) = (host.address.to_string(), service_host.address.to_string());
+        let address = host.address.to_string();
+        let service = service_host.address.to_string();
         CompetitorProcess::start(
             testbed,
             program,
@@ -53,8 +54,10 @@ pub(super) async fn run(
         let ready = node.expect("ready", READY_DEADLINE).await;
         ready.map_err(|error| anyhow!("{}: {error}", node.get.node))?;
     }
-    let (sent, used) = (testbed.sent(), nodes_usage(nodes.iter().map(|node| &node.process)));
-    let (clock, limit) = (Clock::start(), testbed.scenario.limit());
+    let sent = testbed.sent();
+    let used = nodes_usage(nodes.iter().map(|node| &node.process));
+    let clock = Clock::start();
+    let limit = testbed.scenario.limit();
     let mut gets = join_all(nodes.iter_mut().map(|node| node.fetch(clock, limit))).await;
     let sent_bytes = testbed.sent().saturating_sub(sent);
     let used = nodes_usage(nodes.iter().map(|node| &node.process)).since(used);
@@ -84,13 +87,15 @@ impl CompetitorProcess {
         std::fs::create_dir_all(&folder)?;
         let [ip, wrap @ ..] = host.command_prefix();
         let ip = find_program(&ip, None).context("iproute2 is not installed")?;
-        let (program, folder) = (program.display().to_string(), folder.display().to_string());
+        let program = program.display().to_string();
+        let folder = folder.display().to_string();
         let args: Vec<_> = wrap.into_iter().chain([program]).chain(args).chain([folder]).collect();
         let log = testbed.folder.join(format!("{}.log", host.name));
         let mut process = ManagedProcess::start(&host.name, &ip, &args, &log, true)?;
         let input = process.take_stdin().context("no standard input")?;
         let output = BufReader::new(process.take_stdout().context("no standard output")?).lines();
-        let (node, zone) = (host.name.clone(), host.zone.unwrap_or_default());
+        let node = host.name.clone();
+        let zone = host.zone.unwrap_or_default();
         Ok(Self {
             process,
             input,

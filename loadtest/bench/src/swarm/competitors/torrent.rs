@@ -19,7 +19,8 @@ pub(super) struct Torrent {
 impl Torrent {
     /// Builds a torrent for the content of `body`, with the file name `name` and the URL `tracker`.
     pub(super) fn new(mut body: impl Read, name: &str, tracker: &str) -> io::Result<Self> {
-        let (mut pieces, mut length) = (Vec::new(), 0);
+        let mut pieces = Vec::new();
+        let mut length = 0;
         let mut piece = Vec::with_capacity(PIECE_BYTES);
         loop {
             piece.clear();

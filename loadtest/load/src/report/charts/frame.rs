@@ -92,7 +92,8 @@ impl PlotArea {
 
     /// A line from the horizontal axis to `end`, and a text below it.
     fn tick(&self, value: f64, end: f64, text: &str) -> String {
-        let (x, base) = (self.x(value), self.base());
+        let x = self.x(value);
+        let base = self.base();
         let anchor = match x {
             LEFT => "start",
             x if x > RIGHT - 24.0 => "end",

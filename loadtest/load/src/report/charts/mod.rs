@@ -89,7 +89,8 @@ impl SeriesChart<'_> {
             Scale::Percent => (0.0, 100.0),
             scale => (0.0, frame::axis_max(high, scale)),
         };
-        let (low, high) = (format_axis_value(low, self.scale), format_axis_value(high, self.scale));
+        let low = format_axis_value(low, self.scale);
+        let high = format_axis_value(high, self.scale);
         let description = format!("From {low} to {high}. The table below has all figures.");
         let (frame, ticks, (lasting, marks)) = match self.axis {
             Axis::Time(end, marks) => {
@@ -133,9 +134,12 @@ impl SeriesChart<'_> {
         let mut below = Vec::new();
         let area = |(class, _, points): &Series<&str>| {
             below.resize(points.len(), 0.0);
-            let (mut top, mut bottom) = (Vec::new(), Vec::new());
+            let mut top = Vec::new();
+            let mut bottom = Vec::new();
             for ((x, width, value), base) in points.iter().zip(&mut below) {
-                let (left, right, low) = (frame.x(*x), frame.x(x + width), frame.y(*base));
+                let left = frame.x(*x);
+                let right = frame.x(x + width);
+                let low = frame.y(*base);
                 *base += value.unwrap_or(0.0);
                 let high = frame.y(*base);
                 top.push(format!("{left:.1} {high:.1}L{right:.1} {high:.1}"));
@@ -172,7 +176,8 @@ impl SeriesChart<'_> {
                     (format!("{percentile:.3} %"), (RIGHT - LEFT) / last.len() as f64)
                 }
             };
-            let (left, height) = (frame.x(*x).min(RIGHT - width), frame.base() - TOP);
+            let left = frame.x(*x).min(RIGHT - width);
+            let height = frame.base() - TOP;
             rect("told", (left, TOP), (width.max(1.5), height), &format!("{position}: {values}"))
         };
         last.iter().enumerate().map(column).collect()
@@ -182,8 +187,9 @@ impl SeriesChart<'_> {
 /// Draws the faults. Returns the shaded durations, which go behind everything else, and the
 /// numbered lines.
 fn draw_marks(marks: &[FaultMark], frame: &PlotArea) -> (String, String) {
-    let (mut shading, mut lines, mut next_free_x) =
-        (String::new(), String::new(), f64::NEG_INFINITY);
+    let mut shading = String::new();
+    let mut lines = String::new();
+    let mut next_free_x = f64::NEG_INFINITY;
     for (mark, number) in marks.iter().zip(1_usize..) {
         let x = frame.x(mark.at_ms as f64 / 1e3);
         if let Some(until_ms) = mark.until_ms {

@@ -144,9 +144,11 @@ proptest! {
             prop_assert_eq!(comparable_json(&read), comparable_json(&part), "as it was written");
             merged.absorb(read, &[0, 1, 2], Duration::ZERO);
         }
-        let (mut merged, mut whole) = (comparable_json(&merged), comparable_json(&whole));
+        let mut merged = comparable_json(&merged);
+        let mut whole = comparable_json(&whole);
         // A single recorder keeps failures in arrival order; a merged one sorts them by time.
-        let (ours, theirs) = (merged["examples"].take(), whole["examples"].take());
+        let ours = merged["examples"].take();
+        let theirs = whole["examples"].take();
         prop_assert_eq!(ours.as_array().unwrap().len(), theirs.as_array().unwrap().len());
         prop_assert_eq!(merged, whole);
     }

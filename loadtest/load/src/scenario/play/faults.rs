@@ -206,7 +206,8 @@ fn check_member(name: &str, kind: FaultKind, cluster: &ScenarioCluster) -> Resul
         }
         ("leader" | "paused" | "origin", _) => Ok(()),
         _ => {
-            let (super_nodes, nodes) = (cluster.super_nodes - 1, cluster.nodes - 1);
+            let super_nodes = cluster.super_nodes - 1;
+            let nodes = cluster.nodes - 1;
             Err(format!(
                 "member is {name:?}; expected leader, paused, origin, super-0 to super-{super_nodes}, \
                  node-0 to node-{nodes}"

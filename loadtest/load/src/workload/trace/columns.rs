@@ -71,7 +71,9 @@ pub(super) fn parse_first_line(line: &[u8]) -> Result<Option<FirstLine>> {
     let find = |known: &str| {
         known.split(' ').find_map(|known| names.iter().position(|name| name == known))
     };
-    let (id, size, at) = (find(IDS), find(SIZES), find(TIMESTAMPS));
+    let id = find(IDS);
+    let size = find(SIZES);
+    let at = find(TIMESTAMPS);
     // A message that happens to contain a word such as "file" is no heading.
     let is_text = cells.iter().any(|cell| cell.starts_with(b"/") || cell.contains(&b'='));
     if id.or(size).is_none() || is_text || (delimiter == b' ' && line.contains(&b':')) {
@@ -173,7 +175,9 @@ pub(super) type TraceRow<'a> = (Cow<'a, [u8]>, u64, Option<Cow<'a, [u8]>>);
 impl Columns {
     /// Reads a line; `None` if it has no id or no size.
     pub(super) fn row<'a>(&self, line: &'a [u8]) -> Option<TraceRow<'a>> {
-        let (mut id, mut size, mut timestamp) = (None, None, None);
+        let mut id = None;
+        let mut size = None;
+        let mut timestamp = None;
         let at = self.timestamp.as_ref().map(|(column, _)| *column);
         for (column, cell) in cells(line, self.delimiter).enumerate() {
             match column {
@@ -241,7 +245,8 @@ fn unquote(quoted: &[u8]) -> (Option<Cow<'_, [u8]>>, &[u8]) {
     if let Some(end) = memchr(b'"', quoted).filter(|end| quoted.get(end + 1) != Some(&b'"')) {
         return (Some(quoted[..end].into()), &quoted[end + 1..]);
     }
-    let (mut cell, mut rest) = (Vec::new(), quoted);
+    let mut cell = Vec::new();
+    let mut rest = quoted;
     loop {
         let end = rest.iter().position(|byte| *byte == b'"').unwrap_or(rest.len());
         cell.extend_from_slice(&rest[..end]);

@@ -39,7 +39,10 @@ fn planned_target(change: RequestedChange) -> Configuration {
 fn a_goal_is_reached_by_one_change_after_another() {
     let (now, _) = tier();
     let next = |now: &Configuration, goal: &MembershipGoal| next_change(now, goal);
-    let (two, three, four, six) = (NodeId(2), NodeId(3), NodeId(4), NodeId(6));
+    let two = NodeId(2);
+    let three = NodeId(3);
+    let four = NodeId(4);
+    let six = NodeId(6);
     for (goal, change) in [
         (MembershipGoal::Voter(six, vec![three]), Some(RequestedChange::Add(six))),
         (MembershipGoal::Voter(four, vec![]), Some(RequestedChange::Promote(four))),

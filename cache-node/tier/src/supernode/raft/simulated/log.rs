@@ -256,7 +256,8 @@ impl SimLogStore {
         disk.sync(u64::MAX);
         {
             let disk = disk.lock();
-            let (committed, last) = (disk.now.committed, disk.now.last());
+            let committed = disk.now.committed;
+            let last = disk.now.last();
             if committed.map(|id| id.index) > last.map(|id| id.index) {
                 return Err(format!("the log ends at {last:?}, {committed:?} was committed"));
             }
@@ -266,7 +267,8 @@ impl SimLogStore {
         let is_blind = parts.planted == Some(PlantedBug::HungDiskUnnoticed);
         let pace = if is_blind { SharedPace::new(pace.now_ms) } else { pace };
         Types::spawn(async move { sync_all(&syncing, waiting, pace).await });
-        let (host, planted) = (parts.id, parts.planted);
+        let host = parts.id;
+        let planted = parts.planted;
         Ok(Self { disk, syncs, host, observer: Arc::clone(&parts.observer), planted })
     }
 
@@ -293,7 +295,8 @@ async fn sync_all(disk: &LogDisk, mut waiting: SyncReceiver, pace: SharedPace) {
                 _ => disk.rng.between(SYNC_US),
             }
         };
-        let (began_ms, slow_us) = (pace.with(Pace::begin_sync), disk.lock().slow_us);
+        let began_ms = pace.with(Pace::begin_sync);
+        let slow_us = disk.lock().slow_us;
         sleep_us(took_us.max(slow_us)).await;
         while disk.lock().is_hung {
             sleep_us(HUNG_POLL_US).await;

@@ -86,7 +86,9 @@ impl StateDisk {
     /// Takes a snapshot of the disk, as a new disk.
     pub(in crate::supernode) fn copy(&self) -> Self {
         let StateImage { base, batches, synced, rng } = &*self.lock();
-        let (base, batches, rng) = (base.clone(), batches.clone(), rng.fork("copy", 0));
+        let base = base.clone();
+        let batches = batches.clone();
+        let rng = rng.fork("copy", 0);
         Self(Arc::new(Mutex::new(StateImage { base, batches, synced: *synced, rng })))
     }
 
@@ -97,7 +99,8 @@ impl StateDisk {
     /// Simulates a power failure. `torn` plants a bug: the position survives without its changes.
     pub(in crate::supernode) fn crash(&self, torn: bool) {
         let mut image = self.lock();
-        let (synced, all) = (image.synced, image.batches.len());
+        let synced = image.synced;
+        let all = image.batches.len();
         let kept = synced + image.rng.below((all - synced) as u64 + 1) as usize;
         if torn && kept < all {
             let applied = image.batches[kept].1.clone();
@@ -245,7 +248,9 @@ impl SimStateMachine {
         report(position(&applied));
         let applied = Mutex::new(applied);
         let state = Arc::new(SimState { disk, index: Arc::new(index), applied });
-        let (host, planted, observer) = (parts.id, parts.planted, Arc::clone(&parts.observer));
+        let host = parts.id;
+        let planted = parts.planted;
+        let observer = Arc::clone(&parts.observer);
         let log = parts.log.clone();
         Ok(Self { state, meta, log, report, host, observer, planted })
     }

@@ -144,7 +144,8 @@ impl SimRaft {
         parts: SimRaftParts,
     ) -> Result<(Self, Arc<Index>), String> {
         let every = parts.snapshot_every;
-        let (keep, lag) = (every / 2, every * 2);
+        let keep = every / 2;
+        let lag = every * 2;
         let compaction = Compaction { every, keep, lag, ..Compaction::default() };
         let cluster: ClusterId = "sim".parse().map_err(|error| format!("{error}"))?;
         let mut settings = super::build_config(&cluster, compaction).map_err(|e| e.to_string())?;
@@ -164,7 +165,8 @@ impl SimRaft {
                 let _ = sender.send(at);
             }),
         )?;
-        let (index, probe) = (machine.index(), machine.probe());
+        let index = machine.index();
+        let probe = machine.probe();
         let answered = network::AnsweredHeartbeats::default();
         let network = network::SimRaftNetwork {
             answered: Arc::clone(&answered),
@@ -176,7 +178,8 @@ impl SimRaft {
         let core = SimRaftCore::new(parts.id, Arc::new(settings), network, log, machine).await;
         let core = core.map_err(|error| error.to_string())?;
         let pacemaker = Pacemaker::new(core.clone(), pace).await.map_err(|error| error.message)?;
-        let (mut rng, planted) = (parts.rng, parts.planted);
+        let mut rng = parts.rng;
+        let planted = parts.planted;
         Types::spawn(Arc::clone(&pacemaker).run(move || rng.next().to_le_bytes()[0]));
         let raft = Self {
             id: parts.id,
@@ -317,6 +320,7 @@ fn refused_write(error: RaftError<Types, ClientWriteError<Types>>) -> SimRaftErr
 }
 
 fn node(id: u64) -> v1::RaftNode {
-    let (name, cluster_address) = (format!("super-{id}"), format!("super-{id}:7400"));
+    let name = format!("super-{id}");
+    let cluster_address = format!("super-{id}:7400");
     v1::RaftNode { name, cluster_address, ..Default::default() }
 }

@@ -81,7 +81,8 @@ impl SimLink {
             }
             Some(_) => Err(NetworkError::from_string("not a reply").into()),
             None => {
-                let (id, target) = (self.network.me, self.target);
+                let id = self.network.me;
+                let target = self.target;
                 Err(Timeout { action, id, target, timeout }.into())
             }
         }
@@ -141,7 +142,8 @@ impl Link<Types> for SimLink {
 
 /// Handles a message from another super-node.
 pub(super) async fn handle(raft: &SimRaft, message: RaftMessage) -> Result<RaftMessage, String> {
-    let (core, pacemaker) = (&raft.core, &raft.pacemaker);
+    let core = &raft.core;
+    let pacemaker = &raft.pacemaker;
     let is_election = matches!(message, RaftMessage::Vote(_) | RaftMessage::PreVote(_));
     if is_election && raft.planted == Some(PlantedBug::RestoredVoterTrustsItsLog) {
         pacemaker.pace.with(|pace, _| pace.forget_other_logs());

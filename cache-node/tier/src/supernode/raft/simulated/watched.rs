@@ -59,7 +59,8 @@ impl<T> Receiver<T> {
         let mut ends = shared.ends.lock();
         ends.receivers += 1;
         ends.last += 1;
-        let (number, seen) = (ends.last, seen.unwrap_or(ends.version));
+        let number = ends.last;
+        let seen = seen.unwrap_or(ends.version);
         drop(ends);
         Self { shared: Arc::clone(shared), number, seen }
     }

@@ -84,7 +84,8 @@ async fn a_new_member_catches_up_by_snapshot_under_load() {
     let wait = one.raft.core.wait(Some(TEST_TIMEOUT));
     wait.metrics(|m| m.purged.is_some_and(|id| id.index >= first), "purge").await.unwrap();
 
-    let (stop, done) = (AtomicBool::new(false), AtomicU64::new(0));
+    let stop = AtomicBool::new(false);
+    let done = AtomicU64::new(0);
     let join = async {
         let two = cluster.start("two", 2, cluster.directory(), false).await;
         two.raft.learn_address(&one.info);
@@ -184,7 +185,8 @@ async fn the_longest_pause_of_applies_beside_a_snapshot() {
         apply(&mut machine, (index..index + 8).map(holders)).await;
         index += 8;
     }
-    let (filled, tasks) = (clock::since(started), Tasks::new());
+    let filled = clock::since(started);
+    let tasks = Tasks::new();
     for round in 1..=3 {
         let mut builder =
             openraft::storage::RaftStateMachine::get_snapshot_builder(&mut machine).await;
@@ -194,7 +196,8 @@ async fn the_longest_pause_of_applies_beside_a_snapshot() {
             let built = builder.build_snapshot().await.unwrap();
             sender.send((built, clock::since(started))).unwrap();
         });
-        let (mut longest, mut groups) = (Duration::ZERO, 0);
+        let mut longest = Duration::ZERO;
+        let mut groups = 0;
         let (built, took) = loop {
             if let Ok(built) = built.try_recv() {
                 break built;

@@ -113,7 +113,8 @@ impl PowerCutLog {
         let directory = TempDir::new().unwrap();
         let path = directory.path().join("log");
         let lengths = Arc::new(Mutex::new(Vec::new()));
-        let (synced_lengths, log_path) = (Arc::clone(&lengths), path.clone());
+        let synced_lengths = Arc::clone(&lengths);
+        let log_path = path.clone();
         let mut opened = None;
         let store = LogStore::open_with(&path, &identity(1), metrics(), |db| {
             opened = Some(Arc::clone(&db));

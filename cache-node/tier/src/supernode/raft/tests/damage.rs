@@ -96,7 +96,8 @@ fn files(directory: &Path) -> Vec<PathBuf> {
 async fn a_damaged_log_is_refused_unless_its_content_is_intact() {
     let good = TempDir::new().unwrap();
     write_log(good.path()).await;
-    let (mut cases, mut refused) = (0, 0);
+    let mut cases = 0;
+    let mut refused = 0;
     for name in files(good.path()) {
         let length = fs::metadata(good.path().join(&name)).unwrap().len();
         for sample in 0..SAMPLES.min(length) {
@@ -252,7 +253,8 @@ async fn a_state_that_cannot_be_rebuilt_locally_is_refused() {
 
 #[tokio::test]
 async fn entries_superseded_by_a_snapshot_are_removed_from_the_log() {
-    let (sender_dir, receiver_dir) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let sender_dir = TempDir::new().unwrap();
+    let receiver_dir = TempDir::new().unwrap();
     let (mut sending, _, _log) = write_and_apply(sender_dir.path(), 20, None).await;
     let built = sending.get_snapshot_builder().await.build_snapshot().await.unwrap();
     // Uncommitted entries of a deposed leader, which reach beyond the snapshot.

@@ -74,7 +74,8 @@ async fn transfer(at: &RaftTestNode, other: &RaftTestNode, id: u64) {
 
 /// Proposes batches at `at` until `stop` is set. Returns their number and the last position.
 async fn load(at: &RaftTestNode, stop: &AtomicBool) -> (u64, u64) {
-    let (mut count, mut position) = (0, 0);
+    let mut count = 0;
+    let mut position = 0;
     while !stop.load(Ordering::Relaxed) {
         position = propose(at, count).await;
         count += 1;

@@ -65,7 +65,8 @@ fn names(directory: &Path) -> Vec<String> {
 
 #[tokio::test]
 async fn a_snapshot_replaces_the_state_in_one_step() {
-    let (sender_dir, receiver_dir) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let sender_dir = TempDir::new().unwrap();
+    let receiver_dir = TempDir::new().unwrap();
     let (mut sending, sent, built) = sender(sender_dir.path(), 20).await;
     let (mut receiver, state) = machine(receiver_dir.path()).unwrap();
     apply(&mut receiver, (1..=3).chain([99]).map(|index| entry(1, index))).await;
@@ -118,7 +119,8 @@ async fn an_older_snapshot_is_removed_when_its_last_reader_ends() {
 
 #[tokio::test]
 async fn a_file_that_does_not_match_the_manifest_is_refused() {
-    let (sender_dir, receiver_dir) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let sender_dir = TempDir::new().unwrap();
+    let receiver_dir = TempDir::new().unwrap();
     let (_sending, _, built) = sender(sender_dir.path(), 20).await;
     let (mut receiver, state) = machine(receiver_dir.path()).unwrap();
     apply(&mut receiver, [entry(1, 99)]).await;
