@@ -228,15 +228,6 @@ mod tests {
     }
 
     #[test]
-    fn a_pack_that_is_a_symbolic_link_is_named_as_one() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("pack");
-        std::os::unix::fs::symlink("elsewhere", &path).unwrap();
-        let text = crate::pack::Pack::open(path, 1).unwrap_err().to_string();
-        assert!(text.contains("it is a symbolic link"), "{text}");
-    }
-
-    #[test]
     fn directory_error_names_path_and_remedy() {
         let denied = io::Error::from(io::ErrorKind::PermissionDenied);
         let text = StoreError::directory(Path::new("/data"), "create it", denied).to_string();

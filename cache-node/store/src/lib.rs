@@ -44,6 +44,9 @@
 //! - All work that may wait for the disk runs on the blocking pool. Lookups in memory never wait.
 //! - An operation completes even if its future is dropped.
 //!
+//! Decided: bodies of up to 1 MiB are synced only for pins. Each sync commits the file system's journal,
+//! and every read is verified anyway.
+//!
 //! This crate does not know the index, peers or caching rules. [`Store::set_duplicates`] names the
 //! objects that other nodes keep, which are evicted first.
 //!

@@ -146,10 +146,11 @@ async fn end_of_a_large_object_is_evicted_first() {
     add_chunks(&object, 1, &[left as u32]).await.unwrap();
     assert_eq!(assert_held(&store, 1, length).await, left + 1);
     drop(object);
-    // Finally the whole object is evicted.
+    // Finally the whole object is evicted, for objects that are read as often.
     for number in 10..10 + 2 * budget as u64 / CHUNK as u64 {
         drop(put(&store, number, CHUNK).await);
         drop(store.get(&key(number)).await);
+        store.add_uses(&key(number), 2);
         assert!(on_disk(dir.path()) <= store.usage().bytes);
     }
     assert!(store.locate(&key(1)).is_none());

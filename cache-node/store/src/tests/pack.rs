@@ -216,3 +216,12 @@ async fn body_of_an_earlier_release_is_read_and_freed_in_the_catalog() {
     store.remove(&key(1)).await.unwrap();
     assert_eq!(store.shared.disk.catalog.small_bodies(), []);
 }
+
+#[test]
+fn a_pack_that_is_a_symbolic_link_is_named_as_one() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("pack");
+    std::os::unix::fs::symlink("elsewhere", &path).unwrap();
+    let text = crate::pack::Pack::open(path, 1).unwrap_err().to_string();
+    assert!(text.contains("it is a symbolic link"), "{text}");
+}
