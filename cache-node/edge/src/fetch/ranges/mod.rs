@@ -7,7 +7,7 @@
 //! | `range_fill` | fills many parts from one response of the origin |
 //! | `parts` | assembles responses from parts |
 //! | `changed_tag` | completes a download from parts whose `ETag` has changed |
-//! | `sampled` | PURE: when ranges of a file with a digest fetch all of it |
+//! | `sampled` | decides when ranges of a file with a digest fetch all of it |
 //! | `signed_range` | ranges that only their clients can request |
 //! | `partial_parts` | the ends of such ranges, which fill no whole part |
 

@@ -147,30 +147,6 @@ impl OriginFill<'_> {
         self.chosen_range.range = Some(range);
     }
 
-    /// Requests the whole file instead of the client's range, if enough ranges have passed through.
-    pub(crate) fn widen_sampled_range(&mut self) -> bool {
-        if self.job.request.range.is_none() || !self.job.request.policy.verifies_headers {
-            return false;
-        }
-        let length = self.job.inner.sampled_files.lock().find_length(&self.job.key());
-        let is_whole = length.is_some_and(|length| self.decide_whole(length));
-        if is_whole {
-            self.job.request.extent = Extent::Whole;
-        }
-        is_whole
-    }
-
-    /// Assumes that the requests which wait for this flight want as much as its own client.
-    fn decide_whole(&self, length: u64) -> bool {
-        let bytes: u64 = self.job.request.ranges(length).iter().map(|it| it.end - it.start).sum();
-        let clients = self.job.flight.waiter_count()().max(1) as u64;
-        self.job.inner.sampled_files.lock().decide_whole(
-            &self.job.key(),
-            length,
-            bytes.saturating_mul(clients),
-        )
-    }
-
     fn part_head(&self, part: &ObjectPart, fence_position: u64, response_ms: u64) -> ObjectHead {
         let range = part.range();
         ObjectHead {

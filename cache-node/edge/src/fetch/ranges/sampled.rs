@@ -1,4 +1,4 @@
-//! PURE. Decides when ranges of a file with a digest in its headers justify fetching all of it.
+//! Decides when ranges of a file with a digest in its headers justify fetching all of it.
 //!
 //! Such a file can be verified, and therefore stored, only as a whole. A reader of a Parquet footer
 //! needs a tiny part, while a parallel download needs everything. So ranges pass through until they
@@ -7,6 +7,9 @@
 use std::collections::VecDeque;
 
 use shoal_proto::ObjectKey;
+
+use crate::fetch::request::types::Extent;
+use crate::fetch::sources::from_origin::OriginFill;
 
 /// Ranges pass through until they amount to the file's length divided by this number.
 const PASSED_SHARE: u64 = 10;
@@ -30,12 +33,12 @@ impl SampledFiles {
         self.0.iter().rfind(|file| file.key == *key)
     }
 
-    pub(super) fn find_length(&self, key: &ObjectKey) -> Option<u64> {
+    fn find_length(&self, key: &ObjectKey) -> Option<u64> {
         self.find(key).map(|file| file.length)
     }
 
     /// Whether the whole file is fetched if clients now want `bytes` more. It is then forgotten.
-    pub(super) fn decide_whole(&mut self, key: &ObjectKey, length: u64, bytes: u64) -> bool {
+    fn decide_whole(&mut self, key: &ObjectKey, length: u64, bytes: u64) -> bool {
         let total = self.find(key).map_or(0, |file| file.passed_bytes).saturating_add(bytes);
         let is_whole = total > (length / PASSED_SHARE).min(PASSED_BYTES_MAX);
         if is_whole {
@@ -51,6 +54,32 @@ impl SampledFiles {
             self.0.pop_front();
         }
         self.0.push_back(SampledFile { key, length, passed_bytes });
+    }
+}
+
+impl OriginFill<'_> {
+    /// Requests the whole file instead of the client's range, if enough ranges have passed through.
+    pub(crate) fn widen_sampled_range(&mut self) -> bool {
+        if self.job.request.range.is_none() || !self.job.request.policy.verifies_headers {
+            return false;
+        }
+        let length = self.job.inner.sampled_files.lock().find_length(&self.job.key());
+        let is_whole = length.is_some_and(|length| self.decide_whole(length));
+        if is_whole {
+            self.job.request.extent = Extent::Whole;
+        }
+        is_whole
+    }
+
+    /// Assumes that the requests which wait for this flight want as much as its own client.
+    pub(super) fn decide_whole(&self, length: u64) -> bool {
+        let bytes: u64 = self.job.request.ranges(length).iter().map(|it| it.end - it.start).sum();
+        let clients = self.job.flight.waiter_count()().max(1) as u64;
+        self.job.inner.sampled_files.lock().decide_whole(
+            &self.job.key(),
+            length,
+            bytes.saturating_mul(clients),
+        )
     }
 }
 
