@@ -56,7 +56,7 @@ fn find_unlisted<'a>(mirror: &'a RegistryMirror, site: &StoredSite) -> Vec<&'a s
     if site.registries.is_empty() {
         // Such a site sends everything to its origin, which suits containerd with one registry.
         let suits = mirror.registries.len() == 1 && mirror.runtime() != MirrorRuntime::CriO;
-        return wanted.filter(|_| !suits).collect();
+        return if suits { Vec::new() } else { wanted.collect() };
     }
     // The nodes' own code matches the names. It may not know the entries of a newer version.
     let config = json!({

@@ -290,7 +290,10 @@ impl Config {
         let tokens = tokens::read(&mut document, folder);
         let mut problems = document.problems;
         let reader = SettingsReader { settings: &settings, folder, problems: &mut problems };
-        let config = reader.config(sites, tokens).filter(|_| problems.is_empty());
+        let config = reader.config(sites, tokens);
+        if !problems.is_empty() {
+            return Err(ConfigErrors(problems));
+        }
         let mut config = config.ok_or(ConfigErrors(problems))?;
         config.warnings = machine::warnings(&config);
         config.warnings.extend(void_patterns.iter().map(ToString::to_string).chain(addresses));

@@ -144,7 +144,9 @@ where
                 Ok(Err(error)) => Some(error.to_string().replace('\n', ". ")),
                 Err(lost) => Some(lost.to_string()),
             };
-            if let Some(reason) = reason.as_ref().filter(|_| reason != refused) {
+            if reason != refused
+                && let Some(reason) = &reason
+            {
                 tracing::warn!(
                     whose,
                     reason,

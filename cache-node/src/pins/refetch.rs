@@ -202,8 +202,10 @@ impl PinCalls {
         let keeper = &self.keeper;
         let is_renewal = is_disconnected(&relisting.wanted);
         // New settings give the pinned responses new keys, so each needs a successor with its lookup key.
-        let mut outdated: HashMap<ObjectKey, PinnedObject> =
-            plan.missing.iter().filter(|_| is_renewal).map(|it| (it.lookup, *it)).collect();
+        let mut outdated: HashMap<ObjectKey, PinnedObject> = HashMap::new();
+        if is_renewal {
+            outdated.extend(plan.missing.iter().map(|it| (it.lookup, *it)));
+        }
         let mut listed: HashSet<_> = plan.intact.iter().copied().collect();
         while !requests.is_empty() {
             let captured = keeper.capture_batch(context, requests).await?;

@@ -273,8 +273,8 @@ impl StepWriter {
         if warm {
             self.add_wait();
         }
-        let range =
-            self.rng.pick(&[None, None, Some("0-")]).filter(|_| self.takes_ranges(resource));
+        let range = self.rng.pick(&[None, None, Some("0-")]);
+        let range = if self.takes_ranges(resource) { range } else { None };
         let first = Visit { range, ..Visit::plain(owner, resource, self.node) };
         self.scenario.steps.push(Step::Visit(first));
         let other = self.rng.pick(&User::CLIENTS);

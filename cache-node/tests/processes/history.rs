@@ -105,7 +105,8 @@ fn a_purge_is_listed_although_its_member_stops_while_it_waits() {
     std::thread::scope(|scope| {
         scope.spawn(|| cluster.control("node-1", &["purge", "--site", "default", "--yes"]));
         until("the purge takes effect", DEADLINE, || {
-            cluster.edge(0).get("/o/100/a").ok().filter(|_| origin.requests_for("/o/100/a") > 1)
+            let reply = cluster.edge(0).get("/o/100/a").ok()?;
+            (origin.requests_for("/o/100/a") > 1).then_some(reply)
         });
         cluster.stop_member("node-1");
     });

@@ -85,7 +85,8 @@ impl AuthenticatingOrigin {
             return Ok(AfterReply::Keep);
         }
         let user = |user: &&&str| request.head.contains(&format!("bearer {user}"));
-        let own = ["ann", "bob", "dan"].iter().find(user).filter(|_| path.ends_with("/me"));
+        let own =
+            if path.ends_with("/me") { ["ann", "bob", "dan"].iter().find(user) } else { None };
         let (whole, tag, control) = match own {
             Some(user) => (user.as_bytes(), format!("\"{user}\""), "max-age=60"),
             None if path.contains("/manifests/") => (&whole[..500], "\"s\"".to_owned(), "private"),

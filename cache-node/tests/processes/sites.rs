@@ -112,21 +112,24 @@ fn a_site_changes_on_all_nodes_while_requests_run() {
         changed.unwrap();
     });
     assert!(answers.load(Ordering::SeqCst) > 20);
+    check_recreated_site(&cluster, folder.path(), &first);
+}
 
-    // A deleted site's cached objects are gone, even if the site is created again.
-    let kept = json(&cluster, "node-2", &["get", "second"]);
-    change(&cluster, "node-2", &["delete", "second"]);
+/// A deleted site's cached objects are gone, even if the site is created again.
+fn check_recreated_site(cluster: &Cluster, folder: &std::path::Path, first: &VersionedOrigin) {
+    let kept = json(cluster, "node-2", &["get", "second"]);
+    change(cluster, "node-2", &["delete", "second"]);
     for node in 0..NODES {
-        assert_eq!(get(&cluster, node, "/x").0, 421);
+        assert_eq!(get(cluster, node, "/x").0, 421);
     }
-    let gone = site(&cluster, "node-2", &["get", "second"]);
+    let gone = site(cluster, "node-2", &["get", "second"]);
     assert!(gone.code == Some(1) && gone.errors.contains("no site \"second\""), "{}", gone.errors);
-    let file = folder.path().join("second.json");
+    let file = folder.join("second.json");
     fs::write(&file, kept.to_string()).unwrap();
     let latest = first.change();
-    change(&cluster, "super-0", &["set", file.to_str().unwrap(), "--expect", "0"]);
+    change(cluster, "super-0", &["set", file.to_str().unwrap(), "--expect", "0"]);
     for node in 0..NODES {
-        let (status, body) = get(&cluster, node, "/x");
+        let (status, body) = get(cluster, node, "/x");
         assert_eq!((status, parse_version(&body)), (200, latest), "node {node}");
     }
     assert!(cluster.stop().success());

@@ -131,9 +131,9 @@ impl NodeSteps<'_> {
             }
             (Op::DeleteNode { node }, pod) => {
                 // A drained node still serves, and may have stored another last copy.
-                if let Some(pod) = pod.filter(|_| {
-                    seen.drains.get(node).is_some_and(|it| it.state == DrainState::Drained)
-                }) {
+                if let Some(pod) = pod
+                    && seen.drains.get(node).is_some_and(|it| it.state == DrainState::Drained)
+                {
                     let consent = call_node(&seen.caller, pod, Method::GET, "/v1/may-stop").await?;
                     if consent.is_none_or(|consent| consent["safe"] == false) {
                         return Ok(());

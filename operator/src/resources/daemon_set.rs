@@ -58,7 +58,11 @@ pub fn read_selector(set: &DaemonSet) -> Option<&String> {
 /// The time of the last `kubectl rollout restart`. The pool's status keeps it without a DaemonSet.
 pub fn find_restart<'a>(pool: &'a CachePool, set: Option<&'a DaemonSet>) -> Option<&'a String> {
     let Some(set) = set else {
-        return pool.status.as_ref()?.restarted_at.as_ref().filter(|_| pool.spec.has_daemon_set());
+        return if pool.spec.has_daemon_set() {
+            pool.status.as_ref()?.restarted_at.as_ref()
+        } else {
+            None
+        };
     };
     set.spec.as_ref()?.template.metadata.as_ref()?.annotations.as_ref()?.get(names::RESTARTED_AT)
 }

@@ -52,7 +52,7 @@ impl Operator {
             ])
             .args(["--listen", &format!("127.0.0.1:{port}")])
             .args(["--admin-port", &operator_env.admin_port.to_string()])
-            .args(log_level.iter().filter(|_| !more.contains(&log_level[0])))
+            .args(if more.contains(&log_level[0]) { &[] } else { &log_level[..] })
             .args(more)
             .env("KUBECONFIG", &operator_env.kubeconfig)
             .stdin(Stdio::null())

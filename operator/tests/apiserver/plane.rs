@@ -80,8 +80,7 @@ impl ControlPlane {
             Self { children: Vec::new(), folder, port: free_port(), has_crds: OnceCell::new() };
         let programs = programs();
         plane.create_accounts();
-        let client = free_port();
-        let peer = free_port();
+        let [client, peer] = std::array::from_fn(|_| free_port());
         let url = |port: u16| format!("http://127.0.0.1:{port}");
         plane.run(
             &programs,

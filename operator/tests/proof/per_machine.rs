@@ -99,16 +99,12 @@ fn check_zones_and_families(kube: &Kube) -> Result<(), String> {
     let service = kube.get("service", &format!("{POOL}-edge"));
     let addresses = service["spec"]["clusterIPs"].as_array().ok_or("the pool has no Service")?;
     // Only the test's own cluster has a route from here to its Services.
-    addresses
-        .iter()
-        .filter_map(Value::as_str)
-        .filter(|_| kube.settings.machines.is_some())
-        .try_for_each(|address| {
-            kube.request_repeatedly(
-                &format!("http://{}/ready", mirror::format_url_host(address)),
-                3,
-            )
-        })
+    if kube.settings.machines.is_none() {
+        return Ok(());
+    }
+    addresses.iter().filter_map(Value::as_str).try_for_each(|address| {
+        kube.request_repeatedly(&format!("http://{}/ready", mirror::format_url_host(address)), 3)
+    })
 }
 
 /// The only copy of a pin moves off a cordoned machine. That machine's pod then restarts without the

@@ -327,7 +327,10 @@ async fn look_up(
     let target = cached.target.into_owned();
     let is_signed = site.origin_authorizes() && policy.is_signed;
     let mut ranges = client_headers.get_all(RANGE).iter();
-    let range = ranges.next().filter(|_| *method == Method::GET && ranges.next().is_none());
+    let range = match (ranges.next(), ranges.next()) {
+        (only, None) if *method == Method::GET => only,
+        _ => None,
+    };
     let authority = request.authority.to_string();
     let mut fetch = FetchRequest {
         conditions: hop::conditions(client_headers),

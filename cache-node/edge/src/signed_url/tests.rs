@@ -31,7 +31,8 @@ fn parse_url(url: &str) -> RequestedUrl<'_> {
 
 fn verify_at(url: &str, cookie: &str, now_s: u64) -> Result<(), SignatureFault> {
     let headers = HeaderMap::from_iter([(COOKIE, cookie.parse().unwrap())]);
-    let find_key = |name: &str| parse_key(KEY).ok().filter(|_| name == "k1").ok_or(Invalid);
+    let find_key =
+        |name: &str| if name == "k1" { parse_key(KEY).map_err(|_| Invalid) } else { Err(Invalid) };
     parse_url(url).verify(&headers, find_key, now_s)
 }
 

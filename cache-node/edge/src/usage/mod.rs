@@ -56,7 +56,8 @@ impl NameRecords {
         is_hit: bool,
     ) -> Option<SavedBytes> {
         let kind = if is_hit { UseKind::Hit } else { UseKind::Miss };
-        self.record(url, stored, kind).filter(|_| is_hit)
+        let recorded = self.record(url, stored, kind);
+        if is_hit { recorded } else { None }
     }
 
     /// Records an object that was fetched without a client.

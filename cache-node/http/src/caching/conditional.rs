@@ -153,7 +153,8 @@ fn stored_date(stored: &ObjectHead, name: &HeaderName) -> Option<u64> {
 
 fn single_date(request: &HeaderMap, name: &HeaderName) -> Option<u64> {
     let mut lines = request.get_all(name).iter();
-    lines.next().filter(|_| lines.next().is_none()).and_then(|value| date::parse(value.as_bytes()))
+    let first = lines.next()?;
+    if lines.next().is_none() { date::parse(first.as_bytes()) } else { None }
 }
 
 /// Parses an `entity-tag` (RFC 9110 section 8.8.3) and returns the remaining text.

@@ -165,7 +165,7 @@ impl UpgradeConfig {
             let is_same = |own: &&String| own.as_bytes().eq_ignore_ascii_case(named);
             self.protocols.iter().find(is_same).map(String::as_str)
         };
-        members(headers, &UPGRADE).filter(|_| has_connection_upgrade).find_map(is_named)
+        if has_connection_upgrade { members(headers, &UPGRADE).find_map(is_named) } else { None }
     }
 }
 

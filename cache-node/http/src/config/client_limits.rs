@@ -61,7 +61,10 @@ pub struct ClientLimitRules {
 impl ClientLimitRules {
     /// The longest time per request that these limits enforce, in nanoseconds.
     pub(crate) fn strictness(&self) -> u64 {
-        let rates = self.requests.iter().chain(&self.misses).filter(|_| !self.count_only);
+        if self.count_only {
+            return 0;
+        }
+        let rates = self.requests.iter().chain(&self.misses);
         rates.map(|rate| rate.token_ns).max().unwrap_or(0)
     }
 

@@ -38,7 +38,8 @@ impl SignedUrlsConfig {
     /// The query parameters that the site's cache keys ignore, so that a purge or a prefetch of a
     /// signed URL applies to the object.
     pub(crate) fn ignored_parameters(&self) -> impl Iterator<Item = String> {
-        SIGNATURE_PARAMETERS.into_iter().filter(|_| self.is_enabled()).map(str::to_owned)
+        let names: &[&str] = if self.is_enabled() { &SIGNATURE_PARAMETERS } else { &[] };
+        names.iter().copied().map(str::to_owned)
     }
 }
 

@@ -168,8 +168,8 @@ impl Expander {
                 if is_first && is_named && !self.is_for_purge() {
                     self.queue_document(config, DocumentKind::ImageConfig)?;
                 }
-                let layers =
-                    manifest.layers.iter().flatten().filter(|_| usage != ManifestUse::Metadata);
+                let layers = if usage == ManifestUse::Metadata { &None } else { &manifest.layers };
+                let layers = layers.iter().flatten();
                 for layer in layers.filter(|layer| layer.urls.as_ref().is_none_or(Vec::is_empty)) {
                     self.add_descriptor(image, "blobs", layer)?;
                 }

@@ -88,7 +88,8 @@ impl PinProtocol for RegistryPins {
         let ManifestMetadata { referrers, missing } = serde_json::from_slice(metadata).ok()?;
         let response = match missing.get(name) {
             Some(status) => describe_missing(name, StatusCode::from_u16(*status).ok()?),
-            None => list_referrers(target, referrers.filter(|_| name == REFERRERS)?)?,
+            None if name == REFERRERS => list_referrers(target, referrers?)?,
+            None => return None,
         };
         Some(response.with_header("docker-distribution-api-version", "registry/2.0"))
     }

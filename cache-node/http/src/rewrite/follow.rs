@@ -325,7 +325,10 @@ pub fn page_links(destination: &RequestDestination, response: &HeaderMap) -> Vec
         };
         is_page.then(|| format!("<{url}>{parameters}"))
     };
-    let lines = response.get_all(LINK).iter().filter(|_| destination.other_host.is_none());
+    if destination.other_host.is_some() {
+        return Vec::new();
+    }
+    let lines = response.get_all(LINK).iter();
     lines.flat_map(|line| link_members(line.as_bytes())).filter_map(resolve).collect()
 }
 

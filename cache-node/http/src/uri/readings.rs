@@ -229,7 +229,7 @@ fn decode_utf16_escapes(path: &[u8]) -> Option<Vec<u8>> {
     let mut decoded = Vec::new();
     let mut rest = path;
     while let Some((&byte, after)) = rest.split_first() {
-        let digits = after.get(1..5).filter(|_| rest[..2].eq_ignore_ascii_case(b"%u"));
+        let digits = if matches!(rest, [b'%', b'u' | b'U', ..]) { after.get(1..5) } else { None };
         let code = digits.and_then(|it| u32::from_str_radix(str::from_utf8(it).ok()?, 16).ok());
         if let Some(character) = code.and_then(char::from_u32) {
             decoded.extend(character.to_string().bytes());

@@ -46,7 +46,8 @@ fn member_table(document: &MembersDocument) -> String {
         ("state", &|member| member.state.clone()),
         ("leader", &|member| if member.leader { "*" } else { "" }.to_owned()),
         (">lag", &|member| or_dash(member.lag)),
-        (">heard", &|member| match member.silent_ms.filter(|_| !member.leader) {
+        (">heard", &|member| match member.silent_ms {
+            _ if member.leader => "-".to_owned(),
             None => "-".to_owned(),
             Some(ms) if ms < 1_000 => "now".to_owned(),
             Some(ms) => format!("{} s ago", ms / 1_000),

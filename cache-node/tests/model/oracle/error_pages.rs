@@ -30,8 +30,9 @@ pub(super) fn check_error_pages(history: &RunHistory) -> Vec<RuleViolation> {
             && response.headers.get("content-type") == Some("application/json");
         let page = [response.status.to_string(), format!("{}xx", response.status / 100)]
             .iter()
-            .find_map(|key| pages[key].as_str())
-            .filter(|_| is_generated && !is_for_registry && client.request.method != "HEAD");
+            .find_map(|key| pages[key].as_str());
+        let applies = is_generated && !is_for_registry && client.request.method != "HEAD";
+        let page = if applies { page } else { None };
         page.map_or(has_error_page(client), |page| response.body != page)
     };
     let report = |client: &ClientExchange| {

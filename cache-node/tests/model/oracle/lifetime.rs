@@ -69,7 +69,7 @@ pub(super) fn find_reuse_limits(
     let min = if is_anonymous { read_seconds(&ttl["min_s"]) } else { None };
     // With `min_s`, the caching headers of a redirect's target host are ignored.
     let skips_last = min.is_some() && !site.origin_authorises() && ending.is_on_other_host;
-    let chain = || ending.redirects.iter().chain([last].into_iter().filter(|_| !skips_last));
+    let chain = || ending.redirects.iter().chain(if skips_last { None } else { Some(last) });
     let states = |names: &[&str]| {
         chain().any(|it| names.iter().any(|name| find_directive(it, name).is_some()))
     };

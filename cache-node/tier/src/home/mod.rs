@@ -95,7 +95,8 @@ pub(crate) async fn acquire(
     let mut decision = decide_lease(home, query, found.fresh, None)?;
     if let LeaseAnswer::Probe(lease) = decision.answer {
         let fills = home.probe(LeaseClaim { key: query.key, id: lease.id, node: lease.node }).await;
-        let settled = KeyQuery { suspect: query.suspect.filter(|_| !fills), ..query.clone() };
+        let settled =
+            KeyQuery { suspect: if fills { None } else { query.suspect }, ..query.clone() };
         decision = decide_lease(home, &settled, found.fresh, (!fills).then_some(lease.id))?;
     }
     let (LeaseAnswer::Fill(lease), true) = (decision.answer, decision.is_new) else {

@@ -286,7 +286,8 @@ impl RunReport {
         let columns = ": name | requests | share: requests_pct | received: received_bytes | \
              p50: p50_us | p99: p99_us";
         let has_statuses = self.cache_statuses.iter().any(|row| row.cache_status != "none");
-        let rows = self.cache_statuses.iter().filter(|_| has_statuses).map(|row| {
+        let shown = if has_statuses { &self.cache_statuses[..] } else { &[] };
+        let rows = shown.iter().map(|row| {
             let name = format!("{} {}", row.cache_status, row.source);
             named(name.trim_end_matches(" unstated"), row)
         });
@@ -297,7 +298,8 @@ impl RunReport {
     fn kinds(&self) -> ReportSection {
         let columns = ": name | verified | failed | received: received_bytes | p50: p50_us | \
              p99: p99_us";
-        let rows = self.kinds.iter().filter(|_| self.kinds.len() > 1).map(|row| {
+        let shown = if self.kinds.len() > 1 { &self.kinds[..] } else { &[] };
+        let rows = shown.iter().map(|row| {
             let name = match row.kind {
                 RequestKind::Whole => "whole objects",
                 RequestKind::Range => "ranges",

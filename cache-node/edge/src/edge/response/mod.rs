@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `refusal` | responses to requests that were not admitted |
 //! | `respond` | composes responses |
+//! | `cache_status` | says where a response came from |
 //! | `filters` | the ordered list of changes to every response |
 //! | `grpc` | Shoal's own errors for gRPC clients |
 //! | `multipart` | several ranges in one body |
@@ -16,6 +17,7 @@ pub(super) mod access_log;
 mod access_queue;
 pub(super) mod body;
 pub(super) mod buffer;
+mod cache_status;
 pub(super) mod filters;
 pub(super) mod grpc;
 pub(super) mod multipart;

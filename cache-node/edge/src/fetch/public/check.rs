@@ -416,7 +416,9 @@ impl PublicCheck {
             }
         }
         let mut ended = known.list_revoked(status);
-        ended.extend(known.all_scopes.iter().filter(|_| is_for_scope));
+        if is_for_scope {
+            ended.extend(known.all_scopes.iter());
+        }
         join_all(ended.into_iter().map(|key| self.fetcher.invalidate(&request.site, key))).await;
     }
 

@@ -87,10 +87,11 @@ impl Fetcher {
             Some(GuestVerdict::Unavailable) if is_challenge => Some(OriginLapse::Outage),
             // A client that comes back with a token must see a moved tag. But the token server of a
             // deleted public repository may issue none.
-            _ if is_challenge => lapse.filter(|_| {
+            _ if is_challenge => {
                 let answer = pinned.and_then(|pinned| self.inner.find_pinned(&pinned));
-                answer.is_some_and(|answer| answer.guests == GuestAccess::Withdrawn)
-            }),
+                let is_withdrawn = answer.is_some_and(|it| it.guests == GuestAccess::Withdrawn);
+                if is_withdrawn { lapse } else { None }
+            }
             Some(GuestVerdict::Deleted) if lapse == Some(OriginLapse::Missing) => {
                 Some(OriginLapse::Deleted)
             }
@@ -218,16 +219,17 @@ impl Fetcher {
         fetched: Fetched,
     ) -> Fetched {
         let Fetched::Pass(mut response) = fetched else { return fetched };
-        let own = self.inner.find_earlier_claim(request).filter(|_| {
-            request.policy.scope.is_none()
-                && is_recordable_document(
-                    &request.site,
-                    &request.policy,
-                    &request.method,
-                    response.head(),
-                )
-                && self.inner.route_to_pin(request).is_some()
-        });
+        let claim = self.inner.find_earlier_claim(request);
+        let is_pinned_document = claim.is_some()
+            && request.policy.scope.is_none()
+            && is_recordable_document(
+                &request.site,
+                &request.policy,
+                &request.method,
+                response.head(),
+            )
+            && self.inner.route_to_pin(request).is_some();
+        let own = if is_pinned_document { claim } else { None };
         if own.is_none() && !is_public_document(request, &response) {
             return Fetched::Pass(response);
         }

@@ -150,8 +150,8 @@ impl Permissions {
         granted.remove(&claim.own);
         let Some(scope) = &claim.scope else { return };
         // A missing tag says nothing about the permission for its repository.
-        let readers = scope.readers.iter().filter(|_| status != StatusCode::NOT_FOUND);
-        for key in readers.chain([&scope.anonymous]).chain(&scope.presence) {
+        let readers = if status == StatusCode::NOT_FOUND { &[] } else { &scope.readers[..] };
+        for key in readers.iter().chain([&scope.anonymous]).chain(&scope.presence) {
             granted.remove(key);
         }
     }

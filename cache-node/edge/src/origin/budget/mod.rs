@@ -287,11 +287,11 @@ impl OriginClient {
         // A client with its own account has its own quota.
         let obeys_pauses =
             !headers.contains_key(AUTHORIZATION) && site.budget.max_pause_s != Some(0);
-        let upstreams = site
-            .origins()
-            .filter(|_| obeys_pauses)
-            .map(|origin| PauseScopes::new(origin, target))
-            .collect::<Vec<_>>();
+        let upstreams = if obeys_pauses {
+            site.origins().map(|origin| PauseScopes::new(origin, target)).collect()
+        } else {
+            Vec::new()
+        };
         let started = clock::monotonic();
         let waited = entry.wait(site, priority, &upstreams).await;
         self.metrics.budget_wait_seconds.observe(clock::since(started).as_secs_f64());

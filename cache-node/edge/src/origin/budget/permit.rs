@@ -41,7 +41,8 @@ pub(crate) struct BudgetPermit {
 impl BudgetPermit {
     /// Removes paused origins from a list, unless all of them are paused.
     pub(crate) fn skip_paused(&self, mut origins: Vec<OriginUrl>) -> Vec<OriginUrl> {
-        if let Some(BudgetEntry { budget, .. }) = self.entry.as_ref().filter(|_| self.obeys_pauses)
+        if let Some(BudgetEntry { budget, .. }) = self.entry.as_ref()
+            && self.obeys_pauses
         {
             let is_open = |origin: &OriginUrl| {
                 budget.pauses.find_pause_ms(&PauseScopes::new(origin, &self.target)) == 0

@@ -259,7 +259,9 @@ impl Body for SendBody {
         let Some(piece) = piece else {
             self.stream = None;
             let trailers = self.trailers.take();
-            self.kept = self.kept.take().filter(|_| trailers.is_none());
+            if trailers.is_some() {
+                self.kept = None;
+            }
             return Poll::Ready(trailers.map(|trailers| Ok(Frame::trailers(trailers))));
         };
         self.kept = self.kept.take().and_then(|(mut sent, room)| {

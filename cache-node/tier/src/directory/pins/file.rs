@@ -63,8 +63,11 @@ impl Directory {
         if version == PinsVersion::default() {
             return Ok(());
         }
-        let nodes = self.list_known_nodes().into_iter().filter(|_| version.digest != 0);
-        let nodes = nodes.map(|node| v1::NodeInfo { draining: false, ..(&node).into() }).collect();
+        let nodes = if version.digest == 0 { Vec::new() } else { self.list_known_nodes() };
+        let nodes = nodes
+            .into_iter()
+            .map(|node| v1::NodeInfo { draining: false, ..(&node).into() })
+            .collect();
         let fields = SavedPins { nodes, ..file.fields.lock().clone() };
         if fields == *written {
             return Ok(());

@@ -130,8 +130,8 @@ pub(super) fn read_holdings(
     interest: Option<HolderSample>,
 ) -> Result<Vec<(NodeId, Holding)>, IndexError> {
     let all = read_complete(db, object)?;
-    if let Some(HolderSample { preferred, rotation }) =
-        interest.filter(|_| all.len() > CONSIDERED_MAX)
+    if let Some(HolderSample { preferred, rotation }) = interest
+        && all.len() > CONSIDERED_MAX
     {
         let selected = select(&all, slots.find(preferred), rotation).into_iter();
         let nodes = selected.filter_map(|slot| slots.node(slot));

@@ -361,10 +361,9 @@ fn decode(at: &[u8], value: &[u8]) -> io::Result<RaftEntry> {
     let wire = v1::LogEntry::decode(value).map_err(to_io_error)?;
     let entry = entry_from_wire(wire).map_err(to_io_error)?;
     if entry_key(entry.log_id.index) == at {
-        Ok(entry)
-    } else {
-        Err(corrupt(format!("entry {} is stored under the wrong key", entry.log_id.index)))
+        return Ok(entry);
     }
+    Err(corrupt(format!("entry {} is stored under the wrong key", entry.log_id.index)))
 }
 
 fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {

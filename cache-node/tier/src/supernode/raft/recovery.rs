@@ -384,8 +384,8 @@ impl SurvivorData {
         let node = before.membership().get_node(&me.0).cloned().unwrap_or_default();
         let action = if is_restored { "recover restored" } else { "recover" };
         let event = Command::RecordHistory(encode_own_event(&node.name, action, &node.name));
-        let sites = self.state.index.sites().sites.into_iter().filter(|_| is_restored);
-        let fences = sites.map(|site| {
+        let sites = if is_restored { self.state.index.sites().sites } else { Vec::new() };
+        let fences = sites.into_iter().map(|site| {
             Command::Fence((&FenceRule { matcher: Matcher::Site(site.name), soft: true }).into())
         });
         let membership = only_voter(me.0, node)?;

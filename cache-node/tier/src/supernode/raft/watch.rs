@@ -75,7 +75,11 @@ fn describe(metrics: &RaftMetrics<Types>) -> TierState {
     let heartbeats = metrics.heartbeat.iter().flatten();
     let heartbeats = heartbeats.map(|(id, at)| (NodeId(*id), at.and_then(|at| when(at.elapsed()))));
     TierState {
-        leader: metrics.current_leader.filter(|_| metrics.running_state.is_ok()).map(NodeId),
+        leader: if metrics.running_state.is_ok() {
+            metrics.current_leader.map(NodeId)
+        } else {
+            None
+        },
         term: metrics.current_term,
         applied: metrics.last_applied.map_or(0, |id| id.index),
         learners: learners().map(|(id, _)| id).collect(),

@@ -60,7 +60,8 @@ pub(super) async fn exchange(
         biased;
         answered = wait_for_head(answer, &progress, limit) => answered,
         () = connection.close_when_unresponsive(ping_delay) => {
-            return Err((SendFailure::ConnectionSilent, upload.body.rewind().filter(|_| is_repeatable)));
+            let body = if is_repeatable { upload.body.rewind() } else { None };
+                    return Err((SendFailure::ConnectionSilent, body));
         }
     };
     let error = match answered {
@@ -88,7 +89,7 @@ pub(super) async fn exchange(
     if !is_unprocessed && connection.silent.is_cancelled() {
         return Err((
             SendFailure::ConnectionSilent,
-            upload.body.rewind().filter(|_| is_repeatable),
+            if is_repeatable { upload.body.rewind() } else { None },
         ));
     }
     let again = if is_unprocessed || wants_http1 { upload.body.rewind() } else { None };
