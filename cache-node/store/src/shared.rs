@@ -3,7 +3,7 @@
 //! Invariants: catalog and table change together while `commit_turn` is held. The table's own lock
 //! is never held during disk work, so lookups never wait for the disk.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, RwLock, Weak};

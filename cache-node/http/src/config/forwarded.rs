@@ -207,8 +207,9 @@ impl ForwardedRules {
             }
             ForwardedHeaders::Forwarded => {
                 // Origins read host and scheme in the first element that has them.
-                let before = if names_client { list_for_parameters(client) } else { None };
-                let elements: Vec<_> = before.chain([element(address, front)]).collect();
+                let mut elements =
+                    if names_client { list_for_parameters(client).collect() } else { Vec::new() };
+                elements.push(element(address, front));
                 hop::set(&mut headers, FORWARDED, elements.join(", "));
             }
         }

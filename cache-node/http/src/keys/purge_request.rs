@@ -240,8 +240,11 @@ fn read_tags(name: &HeaderName, text: &str) -> Option<Vec<PurgeTarget>> {
         // Drupal separates tags with `|`, which elsewhere may be a part of a tag.
         vec![text.replace('|', " "), text.to_owned()]
     };
-    let whole =
-        if lists.iter().any(|list| list == text) { compound_tags(name, text) } else { None };
+    let whole = if lists.iter().any(|list| list == text) {
+        compound_tags(name, text).collect()
+    } else {
+        Vec::new()
+    };
     let tags = lists.iter().flat_map(|list| split_tags(list)).chain(whole);
     let tags: Vec<_> = tags.map(|tag| PurgeTarget::Tag(tag.to_owned())).collect();
     (!tags.is_empty()).then_some(tags)
