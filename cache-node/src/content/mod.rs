@@ -94,7 +94,7 @@ impl ContentCalls {
         let sent = hop::fill_headers(headers);
         let mut key = base_key;
         for _ in 0..VARIANTS_MAX {
-            let Some(found) = self.store.get(&key).await else { break };
+            let Some(found) = self.store.get_uncounted(&key).await else { break };
             let head = found.manifest().head();
             if vary::selects(head, secret, &sent) {
                 return StoreLookup { base_key, key, stored: Some(found) };

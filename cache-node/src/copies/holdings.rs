@@ -152,7 +152,8 @@ impl HoldingsReporter {
     }
 
     async fn publish(&self, key: ObjectKey) -> bool {
-        let Some(stored) = self.store.get(&key).await.filter(|it| !it.is_borrowed()) else {
+        let Some(stored) = self.store.get_uncounted(&key).await.filter(|it| !it.is_borrowed())
+        else {
             return true;
         };
         self.directory.report_tierless_fill(stored.manifest().head()).await;

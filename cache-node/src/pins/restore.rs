@@ -121,7 +121,7 @@ impl PinKeeper {
         let publish = |(key, _)| async move {
             // This node may have missed a purge of the lost index.
             self.parts.fetcher.sweeper().remove_purged(vec![key]).await;
-            let Some(stored) = self.parts.store.get(&key).await else { return };
+            let Some(stored) = self.parts.store.get_uncounted(&key).await else { return };
             if let Err(error) = self.parts.directory.publish(None, None, stored.manifest()).await {
                 tracing::debug!(%error, "a pinned object was not published");
             }

@@ -57,7 +57,7 @@ impl Store {
         self.open_object(key, true).await
     }
 
-    /// Like [`Store::get`], for further calls of a transfer that has already counted as a use.
+    /// Like [`Store::get`], for the node's own work, and for requests that have already counted as a use.
     pub async fn get_uncounted(&self, key: &ObjectKey) -> Option<Arc<StoredObject>> {
         self.open_object(key, false).await
     }
@@ -66,7 +66,7 @@ impl Store {
         for attempt in 0..LOOKUPS_MAX {
             let Some(found) = self.shared.find_and_count(key, u8::from(is_use && attempt == 0))
             else {
-                return self.find_borrowed(key);
+                return self.find_borrowed(key, is_use);
             };
             let mut described = self.shared.find_cached_manifest(key, &found);
             if described.is_none() {

@@ -116,8 +116,9 @@ impl Store {
         self.shared.run("store-remove", forget).await
     }
 
-    pub(super) fn find_borrowed(&self, key: &ObjectKey) -> Option<Arc<StoredObject>> {
-        Some(self.shared.open_borrowed(self.shared.disk.memory.borrowed(key)?.count_use()))
+    pub(super) fn find_borrowed(&self, key: &ObjectKey, is_use: bool) -> Option<Arc<StoredObject>> {
+        let object = self.shared.disk.memory.borrowed(key)?;
+        Some(self.shared.open_borrowed(if is_use { object.count_use() } else { object }))
     }
 
     pub(super) fn hit_borrowed(

@@ -239,7 +239,7 @@ impl Fetcher {
         if request.method == Method::HEAD
             && !(request.policy.fills_for_head && request.user().is_none())
             && !flights.has(&request.key)
-            && self.inner.store.get(&request.key).await.is_none()
+            && self.inner.store.get_uncounted(&request.key).await.is_none()
             && !on_heap(|| self.peers_answer_head(request, is_first)).await
         {
             return Ok(ReadState::Pass);

@@ -61,7 +61,7 @@ impl FetcherState {
         let head = object.manifest.head();
         let id = object.manifest.object_id();
         let is_known = self.store.locate(&head.key).is_some();
-        let own = if is_known { self.store.get(&head.key).await } else { None };
+        let own = if is_known { self.store.get_uncounted(&head.key).await } else { None };
         let own = own.filter(|own| !self.directory.is_purged(own.manifest().head()));
         let is_same = own.as_ref().is_some_and(|own| own.object_id() == id && own.is_whole());
         if let Some(own) = own.as_ref().map(|own| own.manifest().head())

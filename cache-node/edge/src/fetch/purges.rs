@@ -27,7 +27,7 @@ impl FetcherState {
             let owner = self.find_other_owner(&key)?;
             self.exchange.report_uses(&owner, &[(key, 0)]).await.ok()?.pop()
         };
-        self.store.get(&key).await.is_some()
+        self.store.get_uncounted(&key).await.is_some()
             || tokio::time::timeout(OWNER_WAIT, at_owner).await == Ok(Some(true))
     }
 }
@@ -155,7 +155,7 @@ impl Fetcher {
     /// Whether any node has the object or is fetching it.
     pub(crate) async fn is_known(&self, site: &Site, key: ObjectKey) -> bool {
         // A purged object may still wait for its removal.
-        let stored = self.inner.store.get(&key).await;
+        let stored = self.inner.store.get_uncounted(&key).await;
         stored.is_some_and(|it| !self.inner.directory.is_purged(it.manifest().head()))
             || on_heap(|| self.inner.is_on_peers(site, key)).await
     }

@@ -177,7 +177,7 @@ impl FetcherState {
         request: &FetchRequest,
         authorization: &Authorization,
     ) -> (ProbeOutcome, Option<OriginResponse>) {
-        let stored = self.store.get(&request.key).await;
+        let stored = self.store.get_uncounted(&request.key).await;
         let stored = stored.as_ref().map(|stored| stored.manifest().head());
         let mut refusal = None;
         let mut is_challenge = false;
@@ -238,7 +238,7 @@ impl FetcherState {
         request: &FetchRequest,
         mut answer: ClassifiedResponse,
     ) {
-        let Some(stored) = self.store.get(&request.key).await else { return };
+        let Some(stored) = self.store.get_uncounted(&request.key).await else { return };
         let head = stored.manifest().head();
         if answer.sharing == Some(Sharing::Shared)
             && request.gains_lifetime(head, &answer)

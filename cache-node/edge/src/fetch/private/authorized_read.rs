@@ -227,7 +227,7 @@ impl Fetcher {
 
     /// The manifest of the object with this head, if it is stored here.
     async fn find_manifest(&self, head: &ObjectHead) -> Option<ManifestId> {
-        let stored = self.inner.store.get(&head.key).await?;
+        let stored = self.inner.store.get_uncounted(&head.key).await?;
         (stored.manifest().head().freshness == head.freshness).then(|| stored.manifest_id())
     }
 }

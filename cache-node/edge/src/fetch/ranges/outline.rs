@@ -214,7 +214,7 @@ impl OriginFill<'_> {
         let inner = &self.job.inner;
         let request = &self.job.request;
         let Extent::Part { reads: Some(reads), .. } = &request.extent else { return };
-        let Some(outline) = inner.store.get(&reads.whole).await else { return };
+        let Some(outline) = inner.store.get_uncounted(&reads.whole).await else { return };
         if (part.number..reads.end) == parts::covering(&(0..part.total))
             && outline.manifest().head().header("etag") == Some(&part.tag)
         {

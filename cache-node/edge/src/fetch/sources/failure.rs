@@ -46,7 +46,7 @@ impl FlightJob {
         if self.live.is_some() || !StatusCode::from_u16(status).is_ok_and(is_transient) {
             return false;
         }
-        self.inner.store.get(&self.key()).await.is_some_and(|stored| {
+        self.inner.store.get_uncounted(&self.key()).await.is_some_and(|stored| {
             let head = stored.manifest().head();
             !is_failure(head) && self.inner.directory.verdict(head) != FenceVerdict::Gone
         })

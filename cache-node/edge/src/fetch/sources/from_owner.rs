@@ -46,7 +46,7 @@ impl FetcherState {
             && request.authorization.is_none()
             && request.signed_range.is_none()
             && self.directory.knows_all_purges();
-        if !is_plain || self.store.get(&request.key).await.is_some() {
+        if !is_plain || self.store.get_uncounted(&request.key).await.is_some() {
             return Err(OwnerReply::Unknown);
         }
         let reply = on_heap(|| self.ask_owner(request.key, flight)).await;

@@ -113,7 +113,7 @@ impl FlightJob {
     }
 
     async fn validate_stored(&mut self) -> Option<FlightStep> {
-        let stored = self.inner.store.get(&self.key()).await?;
+        let stored = self.inner.store.get_uncounted(&self.key()).await?;
         if self.request.avoid == Some(stored.manifest_id()) {
             return None;
         }
