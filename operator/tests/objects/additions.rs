@@ -98,7 +98,7 @@ fn pods_have_requests_and_a_limit_that_fits() {
     };
     let mib = |mib: u64| (mib << 20).to_string();
     let own = json!({ "cpu": "100m", "memory": mib(512) });
-    assert_eq!(effective(json!({})), [own, json!({ "memory": mib(2_112) })]);
+    assert_eq!(effective(json!({})), [own, json!({ "memory": mib(1_904) })]);
     assert_eq!(
         effective(json!({ "requests": { "cpu": "2" } })),
         [json!({ "cpu": "2" }), json!(null)]
