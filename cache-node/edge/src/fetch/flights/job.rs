@@ -203,7 +203,9 @@ impl FlightJob {
     /// The object, if another flight has stored it since the request looked in the store.
     pub(crate) async fn find_arrived_object(&mut self) -> Option<FoundObject> {
         let found = self.inner.store.get(&self.key()).await?;
-        if self.request.avoid == Some(found.manifest_id()) || self.request.skips(&found) {
+        if self.request.avoid == Some(found.manifest_id())
+            || self.inner.should_skip(&self.request, &found)
+        {
             return None;
         }
         let head = found.manifest().head();

@@ -1,5 +1,6 @@
 //! Collects the facts about a copy from the directory, the site and the clock.
 
+use http::Method;
 use shoal_http::caching::changed_site::{SiteVerdict, judge_stored};
 use shoal_http::caching::directives::RequestDirectives;
 use shoal_http::caching::vary;
@@ -11,6 +12,7 @@ use crate::clock;
 use crate::fetch::FetcherState;
 use crate::fetch::request::types::FetchRequest;
 use crate::origin::name_origin;
+use crate::store::StoredObject;
 
 impl CopyFacts {
     /// The verdict for a client without directives.
@@ -47,6 +49,22 @@ impl FetcherState {
     /// version of the outline that the request has accepted.
     pub(crate) fn trusts_copies_for(&self, request: &FetchRequest) -> bool {
         request.part().is_some() || self.trusts_copies(&request.site)
+    }
+
+    /// Whether a stored manifest without any chunk is of no use, because the request wants the whole body
+    /// and may start a flight. A pull is faster than a reader of missing chunks, and joins the swarm.
+    pub(crate) fn should_skip(&self, request: &FetchRequest, stored: &StoredObject) -> bool {
+        !stored.is_whole()
+            && request.method == Method::GET
+            && request.range.is_none()
+            && request.conditions.is_empty()
+            && request.part().is_none()
+            && request.fallback.is_none()
+            && !request.client.only_if_cached
+            && request.client.max_stale.is_none()
+            && !(0..stored.manifest().chunk_count()).any(|index| stored.has_chunk(index))
+// A pull would replace the object under a reader that is fetching its first chunks.
+&& self.chunk_locks.lock_for(stored.object_id()).try_lock_owned().is_ok()
     }
 
     /// Spares an origin that has not validated a fresh copy in time.

@@ -23,7 +23,6 @@ use super::grant::Authorization;
 use super::miss_gate::MissGate;
 use super::own_url::OwnUrl;
 use crate::origin::{OriginError, PrioritySource, RequestPriority};
-use crate::store::StoredObject;
 
 /// Maximum store lookups and flight waits per request, across all variants and versions, before it
 /// is passed to the origin.
@@ -231,20 +230,6 @@ impl FetchRequest {
     /// [`FetchRequest::fallback`], which does not apply to the parts of the object that it finds.
     pub(crate) fn fallback_reason(&self) -> Option<StaleReason> {
         if self.part().is_none() { self.fallback } else { None }
-    }
-
-    /// Whether a stored manifest without any chunk is of no use, because the request wants the whole body
-    /// and may start a flight. A pull is faster than a reader of missing chunks, and joins the swarm.
-    pub(crate) fn skips(&self, stored: &StoredObject) -> bool {
-        !stored.is_whole()
-            && self.method == Method::GET
-            && self.range.is_none()
-            && self.conditions.is_empty()
-            && self.part().is_none()
-            && self.fallback.is_none()
-            && !self.client.only_if_cached
-            && self.client.max_stale.is_none()
-            && !(0..stored.manifest().chunk_count()).any(|index| stored.has_chunk(index))
     }
 
     /// The part, if the request is for one.

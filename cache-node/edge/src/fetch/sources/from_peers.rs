@@ -149,7 +149,7 @@ impl<'a> PeerPull<'a> {
             || self.is_stale_by_site(manifest.head());
         if let Some(stale) = self.job.stale.clone()
             && stale.object_id() == holders.object
-            && !self.job.request.skips(&stale)
+            && !self.job.inner.should_skip(&self.job.request, &stale)
         {
             return self.renew_stale(&stale, manifest).await;
         }

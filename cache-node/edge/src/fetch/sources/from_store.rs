@@ -101,7 +101,7 @@ impl Fetcher {
         if !self.inner.selects(head, request) {
             return LocalLookup::Found(FoundObject::stored(stored, Lookup::Hit));
         }
-        if request.skips(&stored) {
+        if self.inner.should_skip(request, &stored) {
             return LocalLookup::Nothing;
         }
         if let Some(reason) = request.fallback_reason()
