@@ -7,7 +7,7 @@
 //! and bodies that are too small for a file.
 
 mod file;
-mod pass_through;
+pub(super) mod pass_through;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};

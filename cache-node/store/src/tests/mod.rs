@@ -27,7 +27,7 @@ mod space;
 pub(super) use faults::{DiskFaults, FileOperation};
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -37,7 +37,7 @@ use shoal_proto::{
 };
 
 use super::*;
-use crate::metrics::Metrics;
+use crate::metrics::{Metrics, StoreMetrics};
 
 const KIB: usize = 1024;
 const MIB: usize = 1024 * 1024;

@@ -1,7 +1,7 @@
 //! A large object that is read while it is filled does not occupy the memory cache.
 
 use super::*;
-use crate::pass_through::CACHED_BEHIND_READERS_CHUNKS;
+use crate::partial::pass_through::CACHED_BEHIND_READERS_CHUNKS;
 
 #[tokio::test]
 async fn chunks_leave_memory_far_behind_the_slowest_reader_and_stay_readable() {
