@@ -160,7 +160,7 @@ pub(super) fn canonical(size: &Quantity) -> Quantity {
     let (base, units) = UNITS[usize::from(size.0.ends_with('i'))];
     let mut number = parse_bytes(&size.0);
     let mut power = 0;
-    while number > 0 && number % base == 0 && power + 1 < units.len() {
+    while number > 0 && number.is_multiple_of(base) && power + 1 < units.len() {
         (number, power) = (number / base, power + 1);
     }
     Quantity(format!("{number}{}", units[power]))
