@@ -323,7 +323,9 @@ impl MemberTable {
         }
         let removals = self.removals.iter().rev().take_while(|(at, _)| *at > known);
         let gone = removals.map(|(_, id)| *id).filter(|id| self.records.get(id).is_none());
-        since.removed.extend(if from_scratch { None } else { gone });
+        if !from_scratch {
+            since.removed.extend(gone);
+        }
         since
     }
 }
