@@ -32,7 +32,7 @@ async fn removals_and_new_versions_drop_borrowed_objects() {
     store.forget_borrowed_where(|head| head.key == key(1)).await.unwrap();
     put(&store, 2, KIB).await;
     for number in 0..4 {
-        assert_eq!(store.find_borrowed(&key(number)).is_some(), number == 3);
+        assert_eq!(store.find_borrowed(&key(number), true).is_some(), number == 3);
     }
 }
 
