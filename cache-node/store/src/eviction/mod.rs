@@ -5,7 +5,7 @@
 //! number of its uses. Of a random sample, the entry with the highest value of this term is evicted:
 //!
 //! ```text
-//! age * size^(1/8) / (1 + uses)^weight
+//! age * size^(1/16) / (1 + uses)^weight
 //! ```
 //!
 //! At weight 0 this is nearly LRU, which suits news and changing popularity. At weight 3, uses decide,

@@ -13,7 +13,7 @@ pub const WEIGHT_MAX: f64 = 3.0;
 const LEARNING_RATE: f64 = 250.0;
 /// Each return also lowers the weight a little. Otherwise nothing would be learnt while all victims are
 /// unused, as when formerly popular entries fill the cache.
-const RETURN_BIAS: f64 = 0.05;
+const RETURN_BIAS: f64 = 0.1;
 /// How far the weight rises in a turn without returns, such as a crawler's.
 const DRIFT_PER_TURN: f64 = 1.0;
 /// Shorter turns count as this many evictions, so that one return cannot decide the weight.
@@ -23,7 +23,7 @@ const SOON_PART: usize = 4;
 /// The fewest evictions over which the average victim's uses are taken.
 const AVERAGED_EVICTIONS_MIN: usize = 8;
 /// The root of the size in a rank. Small entries give more hits per byte.
-const SIZE_ROOT: i64 = 8;
+const SIZE_ROOT: i64 = 16;
 /// Entries younger than the cache's bytes divided by this number are evicted last, so that new entries
 /// can wait for their readers.
 const GRACE_PART: u64 = 16;

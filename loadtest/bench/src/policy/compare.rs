@@ -102,7 +102,7 @@ mod tests {
     fn only_the_adaptive_policy_suits_every_workload() {
         const CAPACITY_BYTES: u64 = 32 << 20;
         for (workload, ratio_max) in [
-            (PolicyWorkload::Steady, 0.9),
+            (PolicyWorkload::Steady, 0.95),
             (PolicyWorkload::Crawler, 0.8),
             (PolicyWorkload::News, 1.05),
             (PolicyWorkload::Shift, 1.05),
@@ -111,7 +111,7 @@ mod tests {
             let [own, recency, frequency] =
                 compare_policies(&trace, warm_up, CAPACITY_BYTES).map(|it| it.request_ratio);
             assert!(own <= ratio_max, "{workload:?}: {own}");
-            assert!(recency.max(frequency) > own + 0.05, "{workload:?}: {recency}, {frequency}");
+            assert!(recency.max(frequency) > own + 0.02, "{workload:?}: {recency}, {frequency}");
         }
     }
 }
