@@ -78,7 +78,8 @@ impl PatternGenerator {
     pub(crate) fn draw_steady(&self) -> RequestPhases {
         let capacity = self.count_fitting(WEB_MEAN_BYTES);
         let mut visits = self.visit_catalogue(0);
-        let warm_up = visits.by_ref().take(4 * capacity).collect();
+        // The misses of this warm-up replace the content of the disks about twice.
+        let warm_up = visits.by_ref().take(10 * capacity).collect();
         (warm_up, self.take_measured(visits, 3 * capacity))
     }
 
