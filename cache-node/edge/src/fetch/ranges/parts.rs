@@ -16,7 +16,6 @@ use parking_lot::Mutex;
 use shoal_http::caching::directives::RequestDirectives;
 use shoal_http::caching::parts::{self, ObjectPart};
 use shoal_http::config::options::InParts;
-use shoal_http::message::range;
 use shoal_proto::ObjectHead;
 use tokio::sync::watch;
 

@@ -8,7 +8,6 @@
 
 use std::collections::VecDeque;
 use std::ops::Range;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -26,9 +25,7 @@ use crate::fetch::FetcherState;
 use crate::fetch::flights::flight::{FlightOutcome, wait_for_outcome};
 use crate::fetch::request::classified::ClassifiedResponse;
 use crate::fetch::request::remaining_range::RemainingRange;
-use crate::fetch::request::types::{
-    BodyError, BodyPiece, BodyStream, FetchRequest, OriginResponse, Trailers,
-};
+use crate::fetch::request::types::{BodyError, BodyPiece, BodyStream, OriginResponse, Trailers};
 use crate::trace;
 
 /// Number of parts whose fills begin before their bytes arrive.
