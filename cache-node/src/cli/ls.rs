@@ -92,10 +92,7 @@ fn format_listing(listing: &ContentListing) -> String {
 
 /// Why a site's list is empty or shortened, if it is.
 fn explain_names(args: &LsArgs, listing: &ContentListing) -> Option<String> {
-    let site = listing.sites.first()?;
-    if args.site.is_none() {
-        return None;
-    }
+    let site = args.site.as_ref().and(listing.sites.first())?;
     let name = &site.name;
     let shown = listing.names.len();
     let total = listing.total_names;

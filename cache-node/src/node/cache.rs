@@ -172,8 +172,7 @@ impl CacheNode {
             origin: OriginMetrics::new(m)?.by_site(by_site),
             transfer: TransferMetrics::new(m)?,
         };
-        let store = &counters.store;
-        let transfer = &counters.transfer;
+        let NodeCounters { store, transfer, .. } = &counters;
         let auto = AutoRole::prepare(running, &channels, counters.capacity_mib()).await?;
         let following =
             follow_tier(running, cache, &channels, &sites, &counters, auto.clone(), groups);
@@ -214,8 +213,7 @@ impl CacheNode {
             secret: *cache.secret.as_bytes(),
         };
         let fetcher = Fetcher::new(parts, groups.flights.clone());
-        let flights = &groups.flights;
-        let session = &groups.session;
+        let TaskGroups { flights, session, .. } = groups;
         flights.spawn_until_stopped("prefetches", Prefetcher::new(&fetcher).run(prefetch_jobs));
         flights.spawn_until_stopped("fences", fetcher.sweeper().run());
         flights.spawn_until_stopped("copies", pull_copies(fetcher.clone(), copies));

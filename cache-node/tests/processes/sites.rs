@@ -113,6 +113,7 @@ fn a_site_changes_on_all_nodes_while_requests_run() {
     });
     assert!(answers.load(Ordering::SeqCst) > 20);
     check_recreated_site(&cluster, folder.path(), &first);
+    assert!(cluster.stop().success());
 }
 
 /// A deleted site's cached objects are gone, even if the site is created again.
@@ -132,7 +133,6 @@ fn check_recreated_site(cluster: &Cluster, folder: &std::path::Path, first: &Ver
         let (status, body) = get(cluster, node, "/x");
         assert_eq!((status, parse_version(&body)), (200, latest), "node {node}");
     }
-    assert!(cluster.stop().success());
 }
 
 #[test]

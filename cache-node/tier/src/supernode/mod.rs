@@ -239,16 +239,14 @@ impl SuperNode {
         }
         let started = clock::monotonic();
         let incarnation = clock::random_u64()?;
-        let me = info.clone();
-        let starts_active = !has_run_before;
         let raft = RaftConfig {
             cluster_id: cluster_id.clone(),
-            me,
+            me: info.clone(),
             dir,
             bootstrap,
             replaces_lost,
             lost_us,
-            starts_active,
+            starts_active: !has_run_before,
         };
         let (raft, index) =
             Raft::start(raft, channels.clone(), tasks.clone(), metrics.clone()).await?;

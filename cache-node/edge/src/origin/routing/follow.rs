@@ -74,8 +74,7 @@ impl OriginClient {
         let mut linked = None;
         let mut response = loop {
             let target = destination.target.clone();
-            let hop_headers = headers.clone();
-            let mut sent = OriginRequest { target, headers: hop_headers, ..request.copy() };
+            let mut sent = OriginRequest { target, headers: headers.clone(), ..request.copy() };
             if sent.is_probe && linked.is_some() {
                 // The origin has allowed the `GET` and named the content. Only the length is missing.
                 sent.method = Method::HEAD;
@@ -103,10 +102,8 @@ impl OriginClient {
             if let Some(message) = denials::find_denied_redirect(site, &request.target, &next) {
                 return Ok(Ok(build_denial(site, &request.method, message)));
             }
-            if next == destination
-                || visited.contains(&next)
-                || visited.len() == follow::REDIRECTS_MAX
-            {
+            let is_circle = next == destination || visited.contains(&next);
+            if is_circle || visited.len() == follow::REDIRECTS_MAX {
                 let reason = "redirects that were followed lead in a circle or too far";
                 return Err(bad_redirect(reason.to_owned()));
             }

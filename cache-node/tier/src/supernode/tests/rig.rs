@@ -395,6 +395,13 @@ impl v1::peer_server::Peer for FakeFiller {
         unimplemented_reply().await
     }
 
+    async fn await_chunk(
+        &self,
+        _: tonic::Request<v1::AwaitChunkRequest>,
+    ) -> PeerReply<v1::AwaitChunkReply> {
+        unimplemented_reply().await
+    }
+
     async fn ping(&self, _: tonic::Request<v1::PingRequest>) -> PeerReply<v1::PingReply> {
         let holds_lease = self.fills.load(Ordering::Relaxed);
         Ok(tonic::Response::new(v1::PingReply { node_id: self.id, holds_lease }))
