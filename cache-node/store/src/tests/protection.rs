@@ -124,7 +124,7 @@ async fn verification_finds_damage_that_the_memory_cache_hides() {
     assert_stored(&store, 1, 2 * CHUNK).await;
     store.unprotect(vec![(key(1), object)]).await.unwrap();
     assert_eq!(store.verify(&key(1)).await, 2 * CHUNK as u64);
-    assert_eq!(count_uses(&store, 1), 0, "verification is not a use");
+    assert_eq!(count_uses(&store, 1), 1, "the read is a use, but verification is not");
     store.protect(vec![(key(1), object)]).await.unwrap();
     let (path, _) = files(dir.path()).pop().unwrap();
     let file = std::fs::OpenOptions::new().write(true).open(path).unwrap();
