@@ -161,15 +161,16 @@ impl Assembly {
         if Some(range.end - range.start) == self.head.length || !self.request.may_refetch() {
             return Ok(last);
         }
-        // With `parts = "all"`, the first part may be from the same response as the outline.
-        let mut is_confirmed = reads.is_some() && matches!(last.tier, ResponseSource::Origin);
+        // A fill that was already running may be from the same response as the outline.
+        let confirms = |found: &FoundObject| {
+            matches!(found.tier, ResponseSource::Origin) && found.lookup == Lookup::Miss
+        };
         for number in numbers.skip(1).take(PARTS_AHEAD) {
-            if is_confirmed || self.has_part(number, range) {
+            if confirms(&last) || self.has_part(number, range) {
                 continue;
             }
             let (part, found) = self.find_part(number, range, reads.clone()).await?;
             self.found_parts.lock().push((part, found.clone()));
-            is_confirmed = matches!(found.tier, ResponseSource::Origin);
             last = found;
         }
         Ok(last)

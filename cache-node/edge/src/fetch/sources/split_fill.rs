@@ -147,6 +147,13 @@ fn judge_answer(
     }
 }
 
+/// Gives a connection's task the turns that it needs to pass on bytes from its socket. If none come,
+/// the fill waits for the origin, and not for this node's CPU.
+async fn let_connection_run() {
+    tokio::task::yield_now().await;
+    tokio::task::yield_now().await;
+}
+
 impl SplitFill<'_> {
     fn find_offset(&self, chunk: u32) -> u64 {
         (u64::from(chunk) * u64::from(self.live.head().chunk_size)).min(self.length)
@@ -176,6 +183,8 @@ impl SplitFill<'_> {
         let inner = &self.job.inner;
         let nodes = inner.directory.view().nodes_up().count();
         let spare = inner.split_connections.count_spare(&self.job.request.site, nodes);
+        // Without a reader, a client's fill pauses or has no hurry.
+        let spare = if self.job.serves_client() && self.live.readers() == 0 { 0 } else { spare };
         let wanted = self.live.list_read_positions();
         let withheld = self.withheld.borrow().as_ref().map(|chunk| chunk.index);
         let mut plan = self.plan.lock();
@@ -256,7 +265,6 @@ impl SplitFill<'_> {
             let mut collected = Vec::new();
             while segment.offset < end {
                 let piece = self.read_piece(&mut segment, end).await?;
-                self.plan.lock().set_blocked(segment.id, true);
                 if is_withheld {
                     collected.extend_from_slice(&piece);
                 } else {
@@ -264,7 +272,6 @@ impl SplitFill<'_> {
                 }
                 let received = self.received_bytes.load(Ordering::Relaxed);
                 self.job.require_reader(self.live, received).await?;
-                self.plan.lock().set_blocked(segment.id, false);
             }
             if is_withheld {
                 withheld = Some((index, Bytes::from(collected)));
@@ -295,7 +302,17 @@ impl SplitFill<'_> {
     /// Returns the next bytes of a response before the offset `end`.
     async fn read_piece(&self, segment: &mut SegmentBody, end: u64) -> Result<Bytes, String> {
         while segment.unread.is_empty() {
-            let piece = segment.body.next().await.ok_or(WRONG_LENGTH)?;
+            let id = segment.id;
+            let piece = tokio::select! {
+                biased;
+                piece = segment.body.next() => piece,
+                () = let_connection_run() => {
+                    self.plan.lock().set_blocked(id, false);
+                    segment.body.next().await
+                }
+            };
+            self.plan.lock().set_blocked(id, true);
+            let piece = piece.ok_or(WRONG_LENGTH)?;
             segment.unread = piece.map_err(|error| error.to_string())?;
         }
         let bytes = (end - segment.offset).min(segment.unread.len() as u64);

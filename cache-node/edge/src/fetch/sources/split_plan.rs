@@ -28,6 +28,8 @@ const CONNECTIONS_MAX: usize = 32;
 const RATE_TICKS: u64 = 4;
 /// A reader gets a request of its own if its segment would need longer to reach it.
 const REACH_TICKS: u64 = 20;
+/// The same if this node is the bottleneck. A split then discards a full socket buffer.
+const BLOCKED_REACH_TICKS: u64 = 100;
 /// How long the first connection is measured. No shorter segment is created for speed.
 const WINDOW_TICKS: u64 = 10;
 /// Only a segment that needs longer is split for speed. It is also the period of adjusting the width.
@@ -82,12 +84,17 @@ struct FillSegment {
     chunks: Range<u32>,
     bytes: u64,
     ticks: u64,
-    /// It waits for the disk or for readers, not for the origin.
+    /// It waits for the CPU, the disk or readers, not for the origin.
     is_blocked: bool,
+    blocked_ticks: u64,
     is_paused: bool,
 }
 
 impl FillSegment {
+    fn is_mostly_blocked(&self) -> bool {
+        2 * self.blocked_ticks >= self.ticks
+    }
+
     /// The ticks that it needs for this many bytes.
     fn estimate_ticks(&self, bytes: u64) -> u64 {
         bytes.saturating_mul(self.ticks) / self.bytes.max(1)
@@ -277,6 +284,7 @@ impl SplitPlan {
         let open = self.segments.iter_mut().filter(|segment| !segment.chunks.is_empty());
         for (rank, segment) in open.enumerate() {
             segment.ticks += 1;
+            segment.blocked_ticks += u64::from(segment.is_blocked);
             segment.is_paused =
                 rank >= self.width && !wanted.iter().any(|it| segment.chunks.contains(it));
         }
@@ -299,11 +307,12 @@ impl SplitPlan {
         };
         let mut splits = Vec::new();
         for segment in self.list_splittable() {
+            let reach = if segment.is_mostly_blocked() { BLOCKED_REACH_TICKS } else { REACH_TICKS };
             let mut starts: Vec<u32> = Vec::new();
             for chunk in wanted.iter().copied().filter(|it| segment.chunks.contains(it)) {
                 let from = starts.last().copied().unwrap_or(segment.chunks.start);
                 let distance = u64::from(chunk - from) * self.chunk_bytes;
-                if segment.estimate_ticks(distance) <= REACH_TICKS {
+                if segment.estimate_ticks(distance) <= reach {
                     continue;
                 }
                 if room == 0 {
@@ -352,7 +361,7 @@ impl SplitPlan {
         let open = self.list_open().count();
         let room = spare.min(self.width.saturating_sub(open + self.pending.len()));
         let candidates =
-            self.list_splittable().filter(|it| it.ticks >= WINDOW_TICKS && !it.is_blocked);
+            self.list_splittable().filter(|it| it.ticks >= WINDOW_TICKS && !it.is_mostly_blocked());
         let longest = candidates.max_by_key(|segment| segment.chunks.len());
         let Some(segment) = longest else { return Vec::new() };
         let Range { start, end } = segment.chunks;
@@ -387,7 +396,7 @@ impl SplitPlan {
     ) -> Vec<SplitRequest> {
         let RateWindow { ticks, blocked_ticks, bytes } = self.window;
         let is_affordable = ticks == WINDOW_TICKS || left_ticks >= RETRIAL_FACTOR * ticks;
-        if ticks != self.window_ticks || 4 * blocked_ticks > ticks || !is_affordable {
+        if ticks != self.window_ticks || 2 * blocked_ticks >= ticks || !is_affordable {
             return Vec::new();
         }
         let total_rate = bytes / ticks;

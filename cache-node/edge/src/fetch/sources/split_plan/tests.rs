@@ -136,12 +136,12 @@ fn readers_are_declined_only_if_their_own_requests_may_succeed() {
 }
 
 #[test]
-fn a_slow_disk_causes_no_trial() {
+fn a_busy_node_splits_neither_for_speed_nor_for_a_near_reader() {
     let mut plan = SplitPlan::new(0..CHUNKS, CHUNK, RangeSupport::Usable);
     for tick in 0..100 {
         plan.count_bytes(FIRST_SEGMENT, CHUNK);
         plan.set_blocked(FIRST_SEGMENT, tick % 2 == 0);
-        assert!(plan.on_tick(&[], 100).requests.is_empty());
+        assert!(plan.on_tick(&[50], 100).requests.is_empty());
     }
 }
 
