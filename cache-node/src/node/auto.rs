@@ -8,6 +8,9 @@
 //! continues at once, unless the tier has replaced it in the meantime. The node's session reports
 //! the super-node role only after the index has recorded it, and the node role only after no member
 //! can rely on the super-node any more.
+//!
+//! Decided: the node stays ready when a restore stops its super-node. It still serves clients, and all
+//! such nodes would turn unready together. Only its log reports the restore.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};

@@ -12,9 +12,15 @@
 //!
 //! Decided (RFC 9111 section 5.2.1): only the `Cache-Control` directives that the site allows are
 //! honoured, by default those that cost the origin nothing. Decided (RFC 9110 section 7.8):
-//! `Upgrade` is ignored unless the site allows it (`tunnel.rs`). Not supported: informational
-//! responses over HTTP/2, which hyper's server cannot send; targets that are not valid URIs
-//! (`head_scanner.rs`) over HTTP/2, which hyper rejects; `CONNECT` and `TRACE`.
+//! `Upgrade` is ignored unless the site allows it (`tunnel.rs`). Not supported: `CONNECT`, `TRACE`,
+//! and targets that are not valid URIs (`head_scanner.rs`) over HTTP/2.
+//!
+//! Decided: `h2` serves HTTP/2 without hyper, which cannot send `100 Continue` or 103 there. Plain hits
+//! over HTTP/1.1 bypass hyper too, since it took half of their CPU time. Large hits are sent without a
+//! copy, unless TLS needs one.
+//!
+//! Decided: header names are lower-cased, as HTTP/2 requires and HTTP/1.1 allows. The names of Azure's
+//! metadata therefore lose their case.
 //!
 //! A module imports only from those below it in this table, and the shared state from this file.
 //!

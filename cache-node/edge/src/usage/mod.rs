@@ -8,6 +8,9 @@
 //! |---|---|
 //! | `mod` | [`NameRecords`]: derives the name of a request |
 //! | `table` | PURE: the bounded records of one site |
+//!
+//! Decided: `shoal ls` queries all nodes, so that the index stays anonymous and a request costs no
+//! write. A restart forgets the names, and a site that records them takes no fast path.
 
 mod table;
 

@@ -2,6 +2,9 @@
 //! to the tier in batches, which adds a short delay and saves most of a miss's CPU time.
 //!
 //! This is a leaky bucket. Every miss adds [`MISS_MS`] to its level, which drains in real time.
+//!
+//! A busy node requests leases on one stream per home, and publishes many fills in one log entry. Other
+//! requests follow a finished fill until it is published.
 
 use std::time::{Duration, Instant};
 

@@ -21,6 +21,10 @@
 //! | `mod` | selects witnesses, and counts them |
 //! | `state` | what one node knows, and the votes that it has given and received |
 //! | `writes` | clients' writes that the tier has not committed |
+//!
+//! Decided: the witnesses are a list in the index. Counting in each node's own view would need a record
+//! of every view that a silent node may hold. There are no witnesses while a member of 0.3 runs, and a
+//! replaced or recovered tier does not wait for those that it has lost.
 
 pub(crate) mod state;
 #[cfg(test)]

@@ -7,6 +7,10 @@
 //! | `encode` | the encoders |
 //!
 //! Invariants: no request waits for a copy, and no copy causes a request to the origin.
+//!
+//! Decided: a copy contributes only bytes. It is served while its original may be, with the original's
+//! headers, so purges and revalidations need no special case. The first hits are plain, and a node
+//! stores both forms.
 
 mod encode;
 pub(super) mod obtain;

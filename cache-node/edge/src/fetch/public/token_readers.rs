@@ -5,6 +5,10 @@
 //! what it would get if it left out its token.
 //!
 //! Invariant: only a guest's own response is recorded, since a document may name its reader.
+//!
+//! Decided: the first read is enough, since a build that has run once must run in an outage. A hub gets
+//! one more small request per URL and hour. For the same reason, a `HEAD` at a package index is fetched
+//! by `GET`, although that downloads a file that is only tested.
 
 use std::time::Duration;
 

@@ -1,4 +1,7 @@
 //! The client's credentials in a request, and the same request without them.
+//!
+//! Decided: a request waits only 5 s for another user's response, which may be a private long poll.
+//! Users with different credentials therefore do not share the first fetch of a slower page.
 
 use http::{HeaderMap, StatusCode};
 use shoal_http::caching::audience::{

@@ -10,6 +10,9 @@
 //! Invariants: a request that nobody repeats reaches the origin once, unless a path that is
 //! [declared public](is_declared_public) gives a guest no content. A client gets a guest's response only
 //! if it would also get that response as a hit.
+//!
+//! Decided: the home keeps the note, since a note on each node would cost one request per node. Such an
+//! object leaves the origin twice. Homes of release 0.3 keep no notes.
 
 use http::header::{IF_MODIFIED_SINCE, IF_NONE_MATCH, SET_COOKIE};
 use http::{HeaderMap, StatusCode};

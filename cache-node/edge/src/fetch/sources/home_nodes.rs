@@ -5,6 +5,9 @@
 //!
 //! Invariant: a node that gets the fill lease looks at the holders once more. The previous holder of
 //! the lease may just have renewed a copy that was stale before.
+//!
+//! Decided: a node queries two homes and two owners before it fills, since a home node's table is
+//! bounded, and empty after a restart. That costs up to four more lookups per miss.
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;

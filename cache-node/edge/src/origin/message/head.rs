@@ -5,6 +5,9 @@
 //!
 //! Decided: Shoal adds no `Via`, against RFC 9110 section 7.6.3. By default, nginx and IIS compress
 //! nothing for a request with that header. `CDN-Loop` detects loops instead.
+//!
+//! Such origins often send no `Vary` either, so Shoal adds `Vary: Accept-Encoding`. A page that was
+//! first fetched without gzip is then fetched again for browsers.
 
 use http::header::{
     ACCEPT_ENCODING, CONNECTION, CONTENT_LENGTH, HOST, TE, TRAILER, TRANSFER_ENCODING,

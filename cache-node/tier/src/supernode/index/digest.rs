@@ -6,6 +6,10 @@
 //! something differently at or before it, however the positions were grouped.
 //!
 //! It does not show whether RocksDB still has the written data. An audit reads all of it.
+//!
+//! Decided: the history, the spans, the witnesses, and the records of restored and repeated site
+//! changes are outside the digest, so that older super-nodes still agree. A downgrade of one super-node
+//! restarts the history.
 
 use std::collections::VecDeque;
 

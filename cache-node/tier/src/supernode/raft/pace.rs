@@ -7,6 +7,9 @@
 //! that it has heard of.
 //!
 //! Invariant: these rules only withhold votes and messages, which Raft tolerates at any time.
+//!
+//! Decided: the library's fixed timers either fail on slow disks and long links, or delay every
+//! failover. These allow 2 s per `fsync` and 300 ms per round trip.
 
 use shoal_proto::limits::RPC_DEADLINE_MS;
 

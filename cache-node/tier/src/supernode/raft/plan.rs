@@ -7,6 +7,9 @@
 //! nothing is planned while another change is under way.
 //!
 //! Must not know how a configuration is written to the log, or who requests it.
+//!
+//! Decided: Shoal plans these changes itself, since `openraft` would give a vote to a member without
+//! the log.
 
 mod refusal;
 #[cfg(test)]

@@ -12,6 +12,9 @@
 //! | `pool` | the connections to one origin, and which one a request uses |
 //! | `connection` | opens and drives a connection, and detects that it is unresponsive |
 //! | `exchange` | one request's stream: sends its body and receives its response |
+//!
+//! Decided: other requests need TLS for HTTP/2. Without it nothing is negotiated, and a site with
+//! `http2` may have HTTP/1.1 origins.
 
 mod connection;
 mod exchange;
