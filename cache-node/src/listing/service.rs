@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use shoal_edge::sweeper::{BATCH_KEYS, PurgeSweeper};
 use shoal_http::site::{Site, Sites};
 use shoal_proto::id::HASH_BYTES;
 use shoal_proto::wire::v1::listing_client::ListingClient;
@@ -43,6 +44,7 @@ pub(crate) struct ListingService {
     pub(crate) sites: Arc<Current<Sites>>,
     pub(crate) names: Arc<NameRecords>,
     pub(crate) store: Arc<Store>,
+    pub(crate) sweeper: Arc<PurgeSweeper>,
     pub(crate) metrics: EdgeMetrics,
     pub(crate) monitor: SiteMonitor,
     pub(crate) prefetches: PrefetchesHook,
@@ -142,6 +144,21 @@ impl Listing for ListingService {
     ) -> Result<Response<v1::SealedListing>, Status> {
         let query: v1::ListingQuery =
             self.sealer.open_message(&QUERY_PURPOSE, &request.get_ref().sealed)?;
+        if let Some(Subject::Keys(keys)) = &query.subject {
+            // Purged objects must not count as cached while they wait for a sweep.
+            let keys = keys.as_chunks::<HASH_BYTES>().0.iter().take(KEYS_PER_QUERY_MAX);
+            let stored: Vec<_> = keys
+                .map(|key| ObjectKey::new(*key))
+                .filter(|key| self.store.locate(key).is_some())
+                .collect();
+            let began = clock::monotonic();
+            for batch in stored.chunks(BATCH_KEYS) {
+                if clock::since(began) > REPLY_DEADLINE / 2 {
+                    break;
+                }
+                self.sweeper.remove_purged(batch.to_vec()).await;
+            }
+        }
         let sealed = self.sealer.seal_message(&REPLY_PURPOSE, &self.build_reply(query.subject)?)?;
         Ok(Response::new(v1::SealedListing { sealed }))
     }

@@ -316,6 +316,7 @@ impl CacheNode {
             sealer: Sealer::new(cache.secret.as_bytes()),
             sites: self.sites.current(),
             names: self.fetcher.name_records().clone(),
+            sweeper: self.fetcher.sweeper(),
             store: self.counters.store.clone(),
             metrics: self.counters.edge.clone(),
             monitor: self.counters.sites.clone(),

@@ -160,7 +160,7 @@ impl PeerService {
             limit: Arc::new(UploadLimit::new(metrics.bytes_out.clone(), None)),
             swarms,
             lent: Arc::default(),
-            check_fences: Box::new(|_| None),
+            check_fences: Box::new(|_| Some(0)),
             metrics,
         }
     }
@@ -375,7 +375,13 @@ impl Peer for PeerService {
         } else {
             Some(id_from("object_id", &request.object_id)?)
         };
-        let held = object.is_some_and(|object| self.store.holding(&key) == Some((object, None)));
+        // A purged copy of the same bytes may still wait for its removal.
+        let held = object.is_some_and(|object| self.store.holding(&key) == Some((object, None)))
+            && self
+                .store
+                .get_uncounted(&key)
+                .await
+                .is_some_and(|it| (self.check_fences)(it.manifest().head()).is_some());
         let lease = Some(LeaseId(request.lease_id)).filter(|lease| lease.0 != 0);
         let holder = NodeId(request.holder_node_id);
         let source = self.copies.sealer.open(&key, &request.sealed_source)?;

@@ -437,7 +437,7 @@ fn the_response_that_reveals_a_new_version_replaces_the_outline() {
 
 #[test]
 fn a_purge_reaches_every_part() {
-    let cluster = share_cluster(2);
+    let cluster = reserve_cluster(2);
     let (origin, site, right) = &add_origin(&cluster, LARGE, json!({}));
     for node in [0, 1] {
         assert_range(site, node, 5 * MIB..7 * MIB, right);
@@ -446,6 +446,9 @@ fn a_purge_reaches_every_part() {
     // A successful unsafe request invalidates the object.
     let reply = site.edge(0).request("DELETE", "/o", &[("content-length", "0")]).unwrap();
     assert_eq!(reply.head.status, 200);
+    until("the parts leave with their outline, without a sweep", DEADLINE, || {
+        (cluster.metric("node-1", "shoal_store_objects") == 0.0).then_some(())
+    });
     let before = origin.sent();
     assert_range(site, 1, 5 * MIB..7 * MIB, right);
     assert_eq!(origin.sent() - before, 2 * MIB, "both parts are fetched again");

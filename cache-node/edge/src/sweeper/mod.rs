@@ -10,10 +10,13 @@
 
 mod schedule;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join;
+use parking_lot::Mutex;
+use shoal_http::caching::parts::{self, ObjectPart};
 use shoal_proto::{ObjectHead, ObjectKey};
 use shoal_tier::fences::SweepPace;
 use tokio::sync::{RwLock, RwLockReadGuard};
@@ -24,7 +27,7 @@ use crate::directory::{Directory, FenceTable};
 use crate::store::Store;
 
 /// Objects that are checked at a time.
-const BATCH_KEYS: usize = 256;
+pub const BATCH_KEYS: usize = 256;
 /// How long fences are collected before the sweeper judges them.
 const COLLECT_PAUSE: Duration = Duration::from_secs(1);
 /// The longest wait for a sweep.
@@ -175,24 +178,60 @@ impl PurgeSweeper {
 
     /// Removes the objects under `keys` that a fence covers. Returns how many were removed, or
     /// `None` if some could not be read or removed.
+    ///
+    /// A file's parts leave with its outline. Range requests would otherwise count them as stored, and
+    /// then fetch them one by one.
     pub async fn remove_purged(&self, keys: Vec<ObjectKey>) -> Option<u64> {
+        let (mut removed, outlines) = self.remove_batch(keys).await?;
+        for (whole, first) in outlines {
+            let part_keys: Vec<_> = parts::covering(&(0..first.total))
+                .map(|number| ObjectPart { number, ..first.clone() }.key(&self.secret, &whole))
+                .filter(|key| self.store.locate(key).is_some())
+                .collect();
+            for batch in part_keys.chunks(BATCH_KEYS) {
+                removed += self.remove_batch(batch.to_vec()).await?.0;
+            }
+        }
+        Some(removed)
+    }
+
+    /// Also returns the first part of each removed outline.
+    async fn remove_batch(
+        &self,
+        keys: Vec<ObjectKey>,
+    ) -> Option<(u64, BTreeMap<ObjectKey, ObjectPart>)> {
         let directory = Arc::clone(&self.directory);
         let store = Arc::clone(&self.store);
-        // A newer object under the same key is not covered, and stays.
-        let is_purged = move |head: &ObjectHead| {
-            if !directory.fences(|fences| fences.should_remove(&head.into()))
-                && !directory.is_purged(head)
+        let outlines = Arc::new(Mutex::new(BTreeMap::new()));
+        let found = Arc::clone(&outlines);
+        let select = move |head: &ObjectHead| {
+            let is_selected = should_remove(&directory, &store, head);
+            if is_selected
+                && parts::total(head).is_some()
+                && let Some(first) = ObjectPart::from_head(head, 0)
             {
-                return false;
+                found.lock().insert(head.key, first);
             }
-            if !store.locate(&head.key).is_some_and(|it| store.is_protected(&head.key, it)) {
-                return true;
-            }
-            directory.note_purged(head);
-            // A soft purge spares pinned objects: they cannot change, or serve only as a fallback.
-            directory.is_pin_purged(head)
+            is_selected
         };
-        let removed = self.store.remove_where(keys, is_purged).await;
-        removed.inspect_err(|error| tracing::warn!(%error, "purged objects were not removed")).ok()
+        let removed = self.store.remove_where(keys, select).await;
+        let removed = removed
+            .inspect_err(|error| tracing::warn!(%error, "purged objects were not removed"))
+            .ok()?;
+        Some((removed, std::mem::take(&mut *outlines.lock())))
     }
+}
+
+/// A newer object under a purged key is not covered, and stays. The purge of a pinned object is noted.
+fn should_remove(directory: &Directory, store: &Store, head: &ObjectHead) -> bool {
+    if !directory.fences(|fences| fences.should_remove(&head.into())) && !directory.is_purged(head)
+    {
+        return false;
+    }
+    if !store.locate(&head.key).is_some_and(|it| store.is_protected(&head.key, it)) {
+        return true;
+    }
+    directory.note_purged(head);
+    // A soft purge spares pinned objects: they cannot change, or serve only as a fallback.
+    directory.is_pin_purged(head)
 }

@@ -23,6 +23,7 @@ use crate::clock;
 use crate::copies::is_sent_inline;
 use crate::fetch::gate::audience::AccessEvidence;
 use crate::fetch::gate::verdict::CopyVerdict;
+use crate::fetch::heap::on_heap;
 use crate::fetch::request::own_url::is_redirect;
 use crate::fetch::request::types::{BaseRequest, FetchRequest, HitQuery, Lookup, StaleReason};
 use crate::fetch::response::found::FoundObject;
@@ -96,6 +97,10 @@ impl Fetcher {
         let facts = self.inner.collect_facts_for(request, head);
         let verdict = facts.judge(&request.client, clock::unix_ms());
         if verdict == CopyVerdict::Gone {
+            if parts::total(head).is_some() {
+                // The sweep may not have reached the file's parts yet.
+                on_heap(|| self.inner.sweeper.remove_purged(vec![request.key])).await;
+            }
             return LocalLookup::Nothing;
         }
         if !self.inner.selects(head, request) {
