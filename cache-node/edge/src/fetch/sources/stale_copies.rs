@@ -88,19 +88,17 @@ fn decide_stale_use(facts: StaleFacts) -> StaleUse {
         _ if !is_selected => StaleUse::Ignore,
         CopyVerdict::ServeAndRefresh if may_end => StaleUse::Serve,
         CopyVerdict::ServeStale if may_end => StaleUse::LookAgain,
-        _ if asks_origin || (bridges_outage && !verdict.is_fresh()) => StaleUse::Adopt,
+        _ if asks_origin || bridges_outage => StaleUse::Adopt,
         _ => StaleUse::Ignore,
     }
 }
 
-/// A copy that looks fresh may be covered by a soft purge. It must stay stale even if this node forgets
-/// that purge.
-fn expire(manifest: &Manifest, now_ms: u64) -> Manifest {
+/// Ends a copy's lifetime and its `stale-while-revalidate`. One that a soft purge may cover then needs a
+/// validation even if this node forgets that purge.
+fn expire(manifest: &Manifest) -> Manifest {
     let ObjectHead { headers, mut freshness, fence_position, labels, .. } = manifest.head().clone();
-    if freshness.is_fresh(now_ms) {
-        freshness.lifetime_ms = freshness.age_ms(now_ms).max(1);
-        freshness.stale_while_revalidate_ms = 0;
-    }
+    freshness.lifetime_ms = freshness.lifetime_ms.min(freshness.age_ms(clock::unix_ms()).max(1));
+    freshness.stale_while_revalidate_ms = 0;
     manifest.refreshed(Refresh { headers, freshness, fence_position, labels })
 }
 
@@ -277,7 +275,6 @@ impl FlightJob {
         body: Option<Bytes>,
         checked_position: u64,
     ) -> Option<Arc<StoredObject>> {
-        let manifest = &expire(manifest, clock::unix_ms());
         // An empty body has no chunk.
         let chunks = if manifest.length() == 0 { &[][..] } else { body.as_slice() };
         let object = match &self.stale {
@@ -340,10 +337,18 @@ impl PeerPull<'_> {
         }
         let inner = Arc::clone(&self.job.inner);
         let key = self.job.key();
-        let (_, holders, checked_position) =
+        let (indexed, holders, checked_position) =
             inner.find_holders(&self.job.request.site, key).await?;
         let inline_body = self.choose_inline_body(&holders);
-        let (manifest, body) = inner.read_any_manifest(key, &holders, inline_body).await?;
+        let (mut manifest, body) = inner.read_any_manifest(key, &holders, inline_body).await?;
+        // The followed fill has just renewed this copy.
+        if lease.is_none() && self.job.judge(manifest.head()).is_fresh() {
+            return None;
+        }
+        // The index reports a soft purge as 0.
+        if indexed.fresh_until_ms == 0 || manifest.head().freshness.is_fresh(clock::unix_ms()) {
+            manifest = expire(&manifest);
+        }
         let usage = self.job.judge_stale(manifest.head(), lease.is_some());
         if usage == StaleUse::Ignore || !inner.directory.admits(manifest.head(), checked_position) {
             return None;
