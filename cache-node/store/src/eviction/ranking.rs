@@ -11,9 +11,10 @@ use super::ghost::Ghost;
 pub const WEIGHT_MAX: f64 = 3.0;
 /// How far the weight moves in a turn whose victims all return, with twice the average victim's uses.
 const LEARNING_RATE: f64 = 250.0;
-/// Each return also lowers the weight a little. Otherwise nothing would be learnt while all victims are
-/// unused, as when formerly popular entries fill the cache.
-const RETURN_BIAS: f64 = 0.1;
+/// Each return also lowers the weight: by this much at the highest weight, and by far less at low ones.
+/// Otherwise nothing would be learnt while all victims are unused, as when formerly popular entries fill
+/// the cache.
+const RETURN_BIAS: f64 = 0.4;
 /// How far the weight rises in a turn without returns, such as a crawler's.
 const DRIFT_PER_TURN: f64 = 1.0;
 /// Shorter turns count as this many evictions, so that one return cannot decide the weight.
@@ -115,7 +116,9 @@ impl Ranking {
             return (UseStamp::new(self.now_bytes, 0), None);
         };
         if evicted.later_evictions <= entries / SOON_PART {
-            let surplus = log_uses(evicted.uses) - self.victims_log_uses - RETURN_BIAS;
+            let height = self.weight / WEIGHT_MAX;
+            let surplus =
+                log_uses(evicted.uses) - self.victims_log_uses - RETURN_BIAS * height * height;
             self.move_weight(LEARNING_RATE * surplus, entries);
         }
         (UseStamp::new(self.now_bytes, evicted.uses + 1), Some(evicted.later_evictions))
