@@ -65,6 +65,11 @@ impl<'a> SizingMember<'a> {
         self.process.take().context("the member is not running")?.kill().await
     }
 
+    /// Lets the process write its buffers before it ends.
+    pub(super) async fn stop(&mut self) -> Result<()> {
+        self.process.take().context("the member is not running")?.stop().await
+    }
+
     /// Zero while the member is stopped.
     pub(super) fn read_usage(&self) -> ResourceUsage {
         self.process.as_ref().map(|it| usage::read_process(it.pid())).unwrap_or_default()

@@ -134,7 +134,7 @@ impl SizingRun<'_> {
     }
 
     async fn restart_tier(&mut self) -> Result<()> {
-        try_join_all(self.super_nodes.iter_mut().map(SizingMember::kill)).await?;
+        try_join_all(self.super_nodes.iter_mut().map(SizingMember::stop)).await?;
         let meter = self.begin("the super-nodes start");
         try_join_all(self.super_nodes.iter_mut().map(SizingMember::start)).await?;
         self.record(&meter, self.objects.count);
