@@ -8,14 +8,14 @@
 use std::num::NonZeroU64;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use prometheus::IntCounter;
-use tokio::sync::Mutex;
 
 use crate::clock;
 
 /// How far uploads may be ahead of the rate. This makes up for late timers.
 const BURST: Duration = Duration::from_millis(50);
-/// Longest wait of one chunk, so that a flood of small objects stops no transfer.
+/// Longest delay that small objects cause, so that a flood of them stops no transfer.
 const DEBT_MAX: Duration = Duration::from_secs(2);
 
 /// Counts the chunks that a node sends, and delays them if it has a limit.
@@ -33,13 +33,18 @@ struct UploadDebt {
 }
 
 impl UploadDebt {
-    /// Returns how long the next chunk must wait.
-    fn update(&mut self, now: Instant, sent_bytes: u64) -> Duration {
-        let bytes = sent_bytes.saturating_sub(std::mem::replace(&mut self.sent_bytes, sent_bytes));
-        let elapsed = now.duration_since(std::mem::replace(&mut self.updated_at, now));
-        let cost = Duration::from_secs_f64(bytes as f64 / self.bytes_per_s.get() as f64);
-        self.time = (self.time + cost).saturating_sub(elapsed).min(DEBT_MAX);
-        self.time.saturating_sub(BURST)
+    /// Books a chunk that follows `sent_bytes`, and returns how long it must wait.
+    fn book(&mut self, now: Instant, sent_bytes: u64, chunk_bytes: u64) -> Duration {
+        let rate = self.bytes_per_s.get() as f64;
+        let cost = |bytes: u64| Duration::from_secs_f64(bytes as f64 / rate);
+        let small_objects = cost(sent_bytes.saturating_sub(self.sent_bytes));
+        let elapsed = now.duration_since(self.updated_at);
+        let debt_max = self.time.saturating_sub(elapsed).max(DEBT_MAX);
+        let debt = (self.time + small_objects).saturating_sub(elapsed).min(debt_max);
+        self.time = debt + cost(chunk_bytes);
+        self.sent_bytes = sent_bytes + chunk_bytes;
+        self.updated_at = now;
+        debt.saturating_sub(BURST)
     }
 }
 
@@ -60,28 +65,45 @@ impl UploadLimit {
             return;
         }
         let Some(debt) = &self.debt else { return self.sent_bytes.inc_by(bytes as u64) };
-        let mut debt = debt.lock().await;
-        let wait = debt.update(clock::monotonic(), self.sent_bytes.get());
+        // No lock is held during the wait: the stream of a stalled receiver is not polled.
+        let wait = {
+            let mut debt = debt.lock();
+            let wait = debt.book(clock::monotonic(), self.sent_bytes.get(), bytes as u64);
+            self.sent_bytes.inc_by(bytes as u64);
+            wait
+        };
         if !wait.is_zero() {
             tokio::time::sleep(wait).await;
         }
-        self.sent_bytes.inc_by(bytes as u64);
-        debt.update(clock::monotonic(), self.sent_bytes.get());
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt;
+
     use super::*;
 
+    fn create_limit() -> UploadLimit {
+        UploadLimit::new(IntCounter::new("sent", "sent").unwrap(), NonZeroU64::new(1_000))
+    }
+
     #[test]
-    fn idle_time_earns_no_credit_and_a_wait_is_bounded() {
-        let limit =
-            UploadLimit::new(IntCounter::new("sent", "sent").unwrap(), NonZeroU64::new(1_000));
-        let mut debt = limit.debt.unwrap().into_inner();
+    fn idle_time_earns_no_credit_and_only_small_objects_are_forgiven() {
+        let mut debt = create_limit().debt.unwrap().into_inner();
         let start = debt.updated_at;
-        let waits = [(0, 500), (200, 500), (60_000, 500), (60_000, 1_500), (60_000, 99_000)]
-            .map(|(ms, sent)| debt.update(start + Duration::from_millis(ms), sent).as_millis());
-        assert_eq!(waits, [450, 250, 0, 950, 1_950]);
+        let chunks = [(0, 0), (200, 500), (60_000, 1_000), (60_000, 99_000), (60_000, 99_500)];
+        let waits = chunks
+            .map(|(ms, sent)| debt.book(start + Duration::from_millis(ms), sent, 500).as_millis());
+        assert_eq!(waits, [0, 250, 0, 1_950, 2_450]);
+    }
+
+    #[tokio::test]
+    async fn a_stalled_upload_blocks_no_other() {
+        let limit = create_limit();
+        limit.admit(300).await;
+        let mut stalled = Box::pin(limit.admit(1));
+        let _ = stalled.as_mut().now_or_never();
+        tokio::time::timeout(Duration::from_secs(60), limit.admit(1)).await.unwrap();
     }
 }
