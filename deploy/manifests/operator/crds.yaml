@@ -164,6 +164,11 @@ spec:
                     maxLength: 256
                     pattern: ^[0-9]+(ms|s|m|h)$
                     type: string
+                  cluster.upload_limit:
+                    description: Maximum bytes per second that a node sends to other nodes
+                    maxLength: 256
+                    pattern: ^([1-9][0-9]*(MiB|GiB)|off)$
+                    type: string
                   edge.access_log:
                     description: File for one line per response, such as /dev/stdout for the pod's log
                     maxLength: 256
@@ -187,6 +192,11 @@ spec:
                     description: Memory for the uploads and responses of slow clients
                     maxLength: 256
                     pattern: ^[0-9]+(B|KiB|MiB|GiB)$
+                    type: string
+                  edge.connection_age:
+                    description: Highest age at which a client is told to reconnect, or 0s
+                    maxLength: 256
+                    pattern: ^[0-9]+(ms|s|m|h)$
                     type: string
                   edge.connections_max:
                     description: Maximum client connections at a time
@@ -2300,6 +2310,13 @@ spec:
                     minimum: 1.0
                     nullable: true
                     type: integer
+                  keepCacheSeconds:
+                    default: 90000
+                    description: "With `originSavedPercent`: seconds for which a node stays after its disk was last needed."
+                    format: int32
+                    maximum: 2678400.0
+                    minimum: 60.0
+                    type: integer
                   maxReplicas:
                     description: Most nodes.
                     format: int32
@@ -2315,7 +2332,7 @@ spec:
                   originSavedPercent:
                     description: |-
                       Adds a node if that would save at least this percentage of the origin's traffic, according
-                      to requests that would have been hits in a larger store.
+                      to the nodes' miss curves. A node stays while it saves half as much.
                     format: int32
                     maximum: 100.0
                     minimum: 1.0
@@ -2373,6 +2390,11 @@ spec:
                     maxLength: 256
                     pattern: ^[0-9]+(ms|s|m|h)$
                     type: string
+                  cluster.upload_limit:
+                    description: Maximum bytes per second that a node sends to other nodes
+                    maxLength: 256
+                    pattern: ^([1-9][0-9]*(MiB|GiB)|off)$
+                    type: string
                   edge.access_log:
                     description: File for one line per response, such as /dev/stdout for the pod's log
                     maxLength: 256
@@ -2396,6 +2418,11 @@ spec:
                     description: Memory for the uploads and responses of slow clients
                     maxLength: 256
                     pattern: ^[0-9]+(B|KiB|MiB|GiB)$
+                    type: string
+                  edge.connection_age:
+                    description: Highest age at which a client is told to reconnect, or 0s
+                    maxLength: 256
+                    pattern: ^[0-9]+(ms|s|m|h)$
                     type: string
                   edge.connections_max:
                     description: Maximum client connections at a time
@@ -3728,6 +3755,26 @@ spec:
                     description: The number of nodes.
                     format: int32
                     type: integer
+                  diskNeeds:
+                    description: >-
+                      The most nodes whose disks were needed within `keepCacheSeconds`, and lower
+                      needs since.
+                    items:
+                      description: A number of nodes whose disks were needed.
+                      properties:
+                        neededAt:
+                          description: When they were last needed, in Unix seconds.
+                          format: int64
+                          type: integer
+                        replicas:
+                          description: The number of nodes.
+                          format: int32
+                          type: integer
+                      required:
+                      - neededAt
+                      - replicas
+                      type: object
+                    type: array
                   ignoredReplicas:
                     description: The value of `spec.replicas`, which has no effect once autoscaling has begun.
                     format: int32
