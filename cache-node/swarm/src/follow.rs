@@ -34,10 +34,10 @@ use crate::store::{Store, StoreError, StoredObject};
 
 /// Objects with at most this many chunks are sent with their data.
 pub const FOLLOWED_WHOLE_CHUNKS: u64 = 4;
-/// The last sync of a large file can take longer than followers wait without progress. They therefore
-/// get the first chunk's hash again at this interval, which all releases count as progress.
+/// Later ranges, the digest and the last sync of a large file can take longer than followers wait for
+/// a hash. They therefore get the first hash again at this interval, which all releases count as progress.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(2);
-/// Most reminders, after which the followers give up on a hung disk.
+/// Most reminders during the last sync, after which the followers give up on a hung disk.
 const REMINDERS_MAX: u32 = 150;
 
 type Message = Result<v1::FollowEvent, Status>;
@@ -74,6 +74,27 @@ struct FollowerStream {
     /// `None` if the follower gets no pieces.
     schedule: Option<PieceSchedule>,
     limit: Arc<UploadLimit>,
+}
+
+/// Decides whether a follower without new hashes is told that the fill still works.
+#[derive(Default)]
+struct FillReminders {
+    /// The number of sent hashes and the fill's work, at the last interval.
+    hashes: u32,
+    work: u64,
+    while_finishing: u32,
+}
+
+impl FillReminders {
+    /// Ends an interval, and returns the hash to repeat.
+    fn on_interval(&mut self, live: &Live, hashes: u32) -> Option<ChunkHash> {
+        let work = live.work.load(Ordering::Relaxed);
+        let has_worked = std::mem::replace(&mut self.work, work) != work;
+        let is_silent = std::mem::replace(&mut self.hashes, hashes) == hashes;
+        self.while_finishing += u32::from(live.is_finishing.load(Ordering::Relaxed));
+        let is_busy = has_worked || (1..=REMINDERS_MAX).contains(&self.while_finishing);
+        if is_silent && is_busy && hashes > 0 { live.known_hash(0) } else { None }
+    }
 }
 
 /// Why a stream ends before its object is complete.
@@ -234,7 +255,8 @@ impl FollowerStream {
     ) -> Result<(Arc<Manifest>, Option<Arc<StoredObject>>), FollowError> {
         let mut progress = live.watch();
         let mut next = 0;
-        let mut reminders = if whole { 0 } else { REMINDERS_MAX };
+        let mut reminders = FillReminders::default();
+        let mut reminder_due = clock::monotonic() + REMINDER_INTERVAL;
         loop {
             // Read the end first, so that the loop below sees everything that led to it.
             let end = progress.borrow_and_update().end.clone();
@@ -256,26 +278,19 @@ impl FollowerStream {
                     biased;
                     () = self.membership.changed() => self.send_members().await,
                     () = sleep_until(piece_due) => self.send_tail(live, next).await,
+                    () = sleep_until(Some(reminder_due)), if !whole => {
+                        reminder_due = clock::monotonic() + REMINDER_INTERVAL;
+                        if let Some(hash) = reminders.on_interval(live, next) {
+                            self.send_chunk(0, hash, Bytes::new()).await;
+                        }
+                    }
                     changed = progress.changed() => if changed.is_err() {
                         let message = "the fill was abandoned".to_owned();
                         return Err(FollowError::Failed(Reason::Gone, message));
                     },
-                    () = tokio::time::sleep(REMINDER_INTERVAL), if reminders > 0 => {
-                        reminders -= u32::from(self.remind(live).await);
-                    }
                 },
             }
         }
-    }
-
-    /// Tells the follower that the fill only waits for its disk; false if that is not so.
-    async fn remind(&self, live: &Live) -> bool {
-        let Some(hash) = live.hash(0) else { return false };
-        let is_finishing = live.is_finishing.load(Ordering::Relaxed);
-        if is_finishing {
-            self.send_chunk(0, hash, Bytes::new()).await;
-        }
-        is_finishing
     }
 
     /// Sends a complete chunk's hash, and the data that the follower gets from this node.

@@ -86,6 +86,8 @@ pub struct Live {
     is_unread: AtomicBool,
     /// Whether all bytes are here, and only wait for the disk.
     pub(crate) is_finishing: AtomicBool,
+    /// Counts the calls of [`Live::note_work`].
+    pub(crate) work: AtomicU64,
 }
 
 impl Deref for Live {
@@ -118,6 +120,7 @@ impl Live {
             followers: AtomicU32::new(0),
             readers: watch::Sender::default(),
             is_unread: AtomicBool::new(false),
+            work: AtomicU64::new(0),
             is_finishing: AtomicBool::new(false),
         })
     }
@@ -255,7 +258,13 @@ impl Live {
         Ok(())
     }
 
+    /// Records progress that may give followers no new hash, so that they keep waiting.
+    pub fn note_work(&self) {
+        self.work.fetch_add(1, Ordering::Relaxed);
+    }
+
     fn on_chunk(&self, index: u32, is_new: bool) {
+        self.note_work();
         self.chunk_starts.lock().remove(&index);
         if is_new {
             self.arrivals.lock().push(index);

@@ -149,13 +149,23 @@ async fn piece_that_does_not_match_its_hash_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn followers_hear_from_a_fill_that_waits_for_its_disk() {
+async fn followers_hear_from_a_fill_that_verifies_its_digest_or_waits_for_its_disk() {
     let filler = node(1).await;
     let taker = node(2).await;
     let (_entry, live) = begin_fill(&filler, Some(LENGTH)).await;
     put(&live, &body(LENGTH), 0..usize::MAX).await;
-    live.is_finishing.store(true, std::sync::atomic::Ordering::Relaxed);
     let mut events = follow_fill(&taker, &filler.me).await.skip(2 + LENGTH.div_ceil(CHUNK_BYTES));
-    let next = tokio::time::timeout(Duration::from_secs(60), events.next()).await.unwrap();
-    assert!(matches!(next, Some(Ok(FillEvent::Chunk { index: 0, .. }))), "{next:?}");
+    for is_finishing in [false, true] {
+        live.is_finishing.store(is_finishing, std::sync::atomic::Ordering::Relaxed);
+        let work = async {
+            for _ in 0..600 {
+                if !is_finishing {
+                    live.note_work();
+                }
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+        };
+        let next = tokio::select! { next = events.next() => next, () = work => None };
+        assert!(matches!(next, Some(Ok(FillEvent::Chunk { index: 0, .. }))), "{next:?}");
+    }
 }

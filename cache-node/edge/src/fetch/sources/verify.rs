@@ -152,6 +152,7 @@ impl FetchRequest {
             let (hashed, read) = tokio::join!(hashing, reading);
             hash = hashed.map_err(|error| error.to_string())?;
             batch = read?;
+            live.note_work();
         }
         check_digests(&digests, self.site.name(), hash).map_err(|error| error.to_string())?;
         withheld.send_replace(None);
