@@ -24,6 +24,9 @@ const WINDOW_STORES: f64 = 0.5;
 const WINDOWS_MIN: f64 = 4.0;
 /// Savings below this share of one store are too few sampled objects to add a node.
 const EVIDENCE_STORES: f64 = 1.0 / 64.0;
+/// A node is added once origins have sent this many stores in windows that needed it. A shorter
+/// shortage ends by itself, as when the objects return that a crawler has displaced.
+const SHORTAGE_STORES: f64 = 1.0;
 /// A node stays while it reaches this share of the thresholds.
 const KEEP_SHARE: f64 = 0.5;
 /// The same with unsettled curves, in which a new node seems to save nothing.
@@ -150,6 +153,8 @@ pub struct DiskHistory {
     sampled_nodes: Option<usize>,
     /// The bytes that must still be missed until the curves have settled.
     unsettled_bytes: f64,
+    /// What origins have sent in the latest windows that needed more nodes.
+    shortage_bytes: f64,
     /// The figures of the last window.
     summary: Option<String>,
 }
@@ -185,6 +190,7 @@ impl DiskHistory {
         if load.nodes == current && has_enough && self.window.seconds >= targets.up_after_s as f64 {
             let window = std::mem::take(&mut self.window);
             let nodes = window.find_need(held, current, curve.store_bytes, targets);
+            let nodes = self.confirm_growth(&window, held, nodes, curve.store_bytes);
             self.summary = Some(window.describe(held.min(current), targets));
             self.remember(DiskNeed { nodes, at_s: now_s }, targets.keep_cache_s);
         }
@@ -218,6 +224,30 @@ impl DiskHistory {
         self.window.missed_bytes += missed(held.saturating_sub(1).max(1));
         self.window.is_unsettled |= self.unsettled_bytes > 0.0;
         self.unsettled_bytes -= missed(held);
+    }
+
+    /// Returns `wanted`, but no more than `held` until the shortage has lasted.
+    fn confirm_growth(
+        &mut self,
+        window: &CurveWindow,
+        held: usize,
+        wanted: usize,
+        store_bytes: f64,
+    ) -> usize {
+        let sent_bytes = window.sent_bytes(held);
+        if wanted <= held {
+            // A quiet night does not show that the shortage has ended.
+            if sent_bytes >= ORIGIN_FLOOR_BYTES_S * window.seconds {
+                self.shortage_bytes = 0.0;
+            }
+            return wanted;
+        }
+        self.shortage_bytes += sent_bytes;
+        if self.shortage_bytes < SHORTAGE_STORES * store_bytes {
+            return held;
+        }
+        self.shortage_bytes = 0.0;
+        wanted
     }
 
     fn remember(&mut self, mut need: DiskNeed, keep_cache_s: i64) {
