@@ -30,6 +30,8 @@ pub(super) struct IncompleteChunk {
     is_readable: bool,
     /// Whether the store counts `whole`, so that slow readers may hold it.
     is_counted: bool,
+    /// The last piece, if it is too large for one copy. Only fast responses have such pieces.
+    large_piece: Bytes,
 }
 
 impl IncompleteChunk {
@@ -51,6 +53,16 @@ impl IncompleteChunk {
             self.bytes = ChunkBuffer::copy_from(&std::mem::take(&mut self.whole));
         }
         self.bytes.extend_from_slice(piece);
+        self.large_piece =
+            if piece.len() > TAIL_COPY_BYTES_MAX { piece.clone() } else { Bytes::new() };
+    }
+
+    /// The bytes from offset `from` on, if a reader can have them without a copy.
+    fn share_from(&self, from: usize) -> Option<Bytes> {
+        let is_shared = self.is_counted || (1..=TAIL_COPY_BYTES_MAX).contains(&self.whole.len());
+        let last = if is_shared { &self.whole } else { &self.large_piece };
+        let within = from.checked_sub(self.arrived().len() - last.len())?;
+        (within < last.len()).then(|| last.slice(within..))
     }
 }
 
@@ -71,16 +83,13 @@ impl Live {
 
     /// Returns the next received bytes of `chunk` from offset `from`.
     pub fn tail_from(&self, chunk: u32, from: usize) -> Option<Bytes> {
-        self.find_whole_chunk(chunk, from).or_else(|| self.copy_tail(chunk, from))
+        self.share_tail(chunk, from).or_else(|| self.copy_tail(chunk, from))
     }
 
-    fn find_whole_chunk(&self, chunk: u32, from: usize) -> Option<Bytes> {
+    fn share_tail(&self, chunk: u32, from: usize) -> Option<Bytes> {
         let tails = self.tails.lock();
-        let tail = tails.values().find(|tail| {
-            let is_shared = tail.is_counted || tail.whole.len() <= TAIL_COPY_BYTES_MAX;
-            tail.is_readable && tail.chunk == chunk && is_shared && from < tail.whole.len()
-        })?;
-        Some(tail.whole.slice(from..))
+        let mut readable = tails.values().filter(|tail| tail.is_readable && tail.chunk == chunk);
+        readable.find_map(|tail| tail.share_from(from))
     }
 
     fn copy_tail(&self, chunk: u32, from: usize) -> Option<Bytes> {
@@ -150,6 +159,7 @@ impl Tail {
             return Bytes::new();
         };
         if tail.whole.is_empty() {
+            tail.large_piece = Bytes::new();
             tail.whole = std::mem::take(&mut tail.bytes).freeze();
         }
         tail.whole.clone()

@@ -59,3 +59,16 @@ async fn other_threads_overtake_a_stalled_one_and_results_stay_in_order() {
         assert_eq!(live.has_chunk(index), index != 3);
     }
 }
+
+#[tokio::test]
+async fn a_reader_gets_the_right_bytes_before_and_within_a_large_piece() {
+    let node = node(1).await;
+    let body = body(200_000);
+    let live = node.begin(Some(LENGTH), None).await;
+    let mut writer = live.open_writer(0);
+    writer.write(body.slice(..100)).await.unwrap();
+    writer.write(body.slice(100..)).await.unwrap();
+    assert!(body[99..].starts_with(&live.tail_from(0, 99).unwrap()));
+    assert!(live.tail_from(0, 150).unwrap() == body[150..]);
+    assert!(live.tail_from(0, body.len()).is_none());
+}

@@ -9,6 +9,7 @@
 //! | `bound_login` | recognises logins that authenticate a connection |
 //! | `tracked` | a connection, and what is known about it |
 //! | `framing` | detects malformed header lines |
+//! | `read_rate` | recognises responses that deserve large reads |
 //! | `targets` | writes targets that the URI parser refuses |
 
 pub(super) mod bound_login;
@@ -17,5 +18,6 @@ pub(super) mod framing;
 pub(super) mod http1;
 pub(super) mod http2;
 pub(super) mod proxy;
-pub(super) mod targets;
+pub(super) mod read_rate;
+mod targets;
 pub(super) mod tracked;

@@ -23,6 +23,7 @@ use shoal_http::uri::raw_target::RawTargetMark;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::framing::FramingScanner;
+use super::read_rate::ReadRate;
 use super::targets::TargetDecoder;
 use crate::clock;
 use crate::idle_timer::IdleTimer;
@@ -34,7 +35,7 @@ const ROUND_TRIP_MAX: Duration = Duration::from_millis(250);
 /// Allowance for the local delays that a measured handshake may include.
 const NOISE: Duration = Duration::from_millis(2);
 /// Maximum bytes per read. Data read ahead of a slow client is held in several buffers, and with
-/// hundreds of slow clients that is most of a node's memory.
+/// hundreds of slow clients that is most of a node's memory. Fast responses are exempt.
 const READ_BYTES_MAX: usize = 32 * 1024;
 /// How long a reset may take beyond a round trip.
 const RESET_WAIT: Duration = Duration::from_millis(10);
@@ -117,6 +118,9 @@ pub(crate) struct TrackedConnection {
     targets: TargetDecoder,
     /// Runs at the end of the stream, while a reset may follow.
     reset_wait: IdleTimer,
+    rate: ReadRate,
+    /// An error that followed the bytes of the last read.
+    late_error: Option<io::Error>,
 }
 
 impl TrackedConnection {
@@ -132,7 +136,26 @@ impl TrackedConnection {
             heads: FramingScanner::default(),
             targets: TargetDecoder::new(mark),
             reset_wait: IdleTimer::new(wait),
+            rate: ReadRate::default(),
+            late_error: None,
         }
+    }
+
+    /// Reads all that has arrived and fits. One read of a TLS stream may return only one record.
+    fn poll_read_all(
+        &mut self,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let mut room = buf.remaining();
+        ready!(Pin::new(&mut self.socket).poll_read(cx, buf))?;
+        while (1..room).contains(&buf.remaining()) && self.late_error.is_none() {
+            room = buf.remaining();
+            if let Poll::Ready(Err(error)) = Pin::new(&mut self.socket).poll_read(cx, buf) {
+                self.late_error = Some(error);
+            }
+        }
+        Poll::Ready(Ok(()))
     }
 
     /// Records the end of the stream. If a request may have crossed the close, waits for the reset
@@ -166,7 +189,11 @@ impl AsyncRead for TrackedConnection {
         let room = buf.remaining();
         let filled = buf.filled().len();
         // Limiting a read needs a zeroed buffer, also for each poll that finds no data.
-        let read = if room <= READ_BYTES_MAX {
+        let read = if let Some(error) = self.late_error.take() {
+            Err(error)
+        } else if self.rate.is_fast {
+            ready!(self.poll_read_all(cx, buf))
+        } else if room <= READ_BYTES_MAX {
             ready!(Pin::new(&mut self.socket).poll_read(cx, buf))
         } else {
             let mut part = ReadBuf::new(buf.initialize_unfilled_to(READ_BYTES_MAX));
@@ -184,6 +211,7 @@ impl AsyncRead for TrackedConnection {
             return if room > 0 { self.poll_end(cx).map(Ok) } else { Poll::Ready(Ok(())) };
         }
         self.state.record_read();
+        self.rate.on_read(clock::monotonic(), count);
         if !self.state.is_http2 && self.heads.on_read(&buf.filled()[filled..]) {
             self.state.bad_framing.store(true, Ordering::Relaxed);
             let reason = "malformed or conflicting framing headers";
@@ -208,6 +236,7 @@ impl AsyncWrite for TrackedConnection {
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let this = &mut *self;
+        this.rate = ReadRate::default();
         this.heads.on_write(bufs.iter().find(|buf| !buf.is_empty()).map_or(&[], |buf| buf));
         let written = ready!(this.targets.poll_write(&mut this.socket, cx, bufs));
         this.state.first_write_at.lock().get_or_insert_with(clock::monotonic);
