@@ -18,6 +18,6 @@ pub(super) mod framing;
 pub(super) mod http1;
 pub(super) mod http2;
 pub(super) mod proxy;
-pub(super) mod read_rate;
-mod targets;
+mod read_rate;
+pub(super) mod targets;
 pub(super) mod tracked;

@@ -1,4 +1,4 @@
-//! PURE. Recognises a response that is read so fast that small reads would cost most of its CPU time.
+//! Recognises a response that is read so fast that small reads would cost most of its CPU time.
 //! A node can have only a few such responses at once, so their larger buffers do not add up.
 
 use std::time::{Duration, Instant};
