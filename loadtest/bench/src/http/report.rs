@@ -284,6 +284,9 @@ fn build_offload_sheet(report: &BenchReport<HttpScenario, HttpComparison>) -> Sh
     let cores = report.cores;
     let setting = format!("seed {seed}; servers, clients and origin share {cores} processors");
     let mut sheet = report.base_sheet("A cluster compared with sharded nginx", setting);
+    // Most runs select only some of the content.
+    let measured: Vec<_> = report.targets.iter().filter(|it| it.value.is_some()).copied().collect();
+    sheet.sections = vec![crate::target::table(&measured)];
     sheet.problems.extend(offload::results::list_warnings(runs));
     sheet.sections.extend(offload::results::build_sections(runs, offload_ratios));
     sheet.sections.push(offload::events::build_section(events));
