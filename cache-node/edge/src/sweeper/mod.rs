@@ -16,9 +16,11 @@ use std::time::Duration;
 
 use futures::future::join;
 use parking_lot::Mutex;
+use shoal_http::caching::compression::copy_key;
 use shoal_http::caching::parts::{self, ObjectPart};
+use shoal_http::config::compress::Coding;
 use shoal_proto::{ObjectHead, ObjectKey};
-use shoal_tier::fences::SweepPace;
+use shoal_tier::fences::{FenceSubject, SweepPace};
 use tokio::sync::{RwLock, RwLockReadGuard};
 
 use self::schedule::{WAITING_FENCES_MAX, is_sweep_due};
@@ -69,7 +71,26 @@ impl PurgeSweeper {
             for batch in keys.chunks(BATCH_KEYS) {
                 self.remove_purged(batch.to_vec()).await;
             }
+            for key in keys {
+                self.remove_compressed_copies(key).await;
+            }
             removed_upto = position;
+        }
+    }
+
+    /// Judges the copies by their original's key, since the fence that covers them may arrive later.
+    async fn remove_compressed_copies(&self, original: ObjectKey) {
+        for key in Coding::ALL.map(|coding| copy_key(&original, coding)) {
+            if self.store.locate(&key).is_none() {
+                continue;
+            }
+            let directory = Arc::clone(&self.directory);
+            let is_purged = move |head: &ObjectHead| {
+                let subject = FenceSubject { key: &original, ..FenceSubject::from(head) };
+                directory.fences(|fences| fences.should_remove(&subject))
+            };
+            // After an error, the next sweep removes the copy.
+            let _ = self.store.remove_unprotected(key, is_purged).await;
         }
     }
 
