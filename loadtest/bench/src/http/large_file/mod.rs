@@ -48,6 +48,7 @@ pub(super) async fn measure(
     fs::create_dir_all(&files)?;
     fs::write(files.join(&PROBE_PATH[1..]), "probe")?;
     let hash = write_random_file(&files.join(&FILE_PATH[1..]), file_bytes)?;
+    flush_disk(folder).await?;
     let origin = free_address()?;
     let config = configs::origin(&origin_folder, origin);
     let _origin_process = start_nginx(&origin_folder, &config, origin).await?;
@@ -61,7 +62,7 @@ pub(super) async fn measure(
                 _ => ServerPair::start_chained_nginx(&options).await?,
             };
             for source in [FileSource::Origin, FileSource::Disk, FileSource::Peer] {
-                let download = measure_download(&pair, source, file_bytes).await;
+                let download = measure_download(&pair, folder.path(), source, file_bytes).await;
                 downloads.push(download.with_context(|| format!("{system}, source {source}"))?);
             }
             if round == 1 {
@@ -74,6 +75,7 @@ pub(super) async fn measure(
 
 async fn measure_download(
     pair: &ServerPair,
+    folder: &Path,
     source: FileSource,
     file_bytes: u64,
 ) -> Result<FileDownload> {
@@ -88,6 +90,7 @@ async fn measure_download(
         (_, FileSource::Disk | FileSource::Peer) => "x-cache-0: HIT",
     };
     ensure!(head.contains(expected), "the response came from another source:\n{head}");
+    flush_disk(folder).await?;
     sleep(SETTLE_TIME).await;
     let after = pair.read_usage();
     Ok(FileDownload {
@@ -98,6 +101,17 @@ async fn measure_download(
         cpu_s_per_gb: after.cpu.saturating_sub(before.cpu).as_secs_f64() * 1e9 / file_bytes as f64,
         rss_peak_bytes: after.rss_peak_bytes,
     })
+}
+
+/// Both servers deliver faster than a slow disk writes. That backlog must not fall into the next download.
+async fn flush_disk(folder: &Path) -> Result<()> {
+    let status = Command::new("sync").arg("-f").arg(folder).status().await;
+    ensure!(
+        status.context("sync cannot be started")?.success(),
+        "cannot sync {}",
+        folder.display()
+    );
+    Ok(())
 }
 
 /// Returns the seconds that the download took, and the response's head.
