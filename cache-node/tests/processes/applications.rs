@@ -94,6 +94,15 @@ fn ranges_with_if_match_are_validated_also_after_a_change() {
 
 #[test]
 fn a_lazy_pull_gets_the_end_of_a_layer_and_its_fill_goes_on() {
+    pull_lazily(false);
+}
+
+#[test]
+fn a_lazy_pull_uses_the_origin_if_the_ranges_of_its_fill_are_forbidden() {
+    pull_lazily(true);
+}
+
+fn pull_lazily(forbids_fill_ranges: bool) {
     const LENGTH: usize = 7_000_000;
     let layer = generate_bytes(1, LENGTH);
     let gate = OriginGate::default();
@@ -102,8 +111,13 @@ fn a_lazy_pull_gets_the_end_of_a_layer_and_its_fill_goes_on() {
     let content = layer.clone();
     let held = gate.clone();
     let origin = ScriptedOrigin::start(move |request, out| {
-        if request.range.is_some() {
-            return send_range(request, out, FRESH, &content);
+        if let Some((first, last)) = request.range {
+            // Only the fill's ranges begin at a chunk.
+            if forbids_fill_ranges && first % (256 * 1024) == 0 {
+                return send(out, "403 Forbidden", b"");
+            }
+            let range = Some((first, last.min(LENGTH - 1)));
+            return send_range(&ScriptedRequest { range, ..request.clone() }, out, FRESH, &content);
         }
         write!(out, "HTTP/1.1 200 OK\r\n{FRESH}\r\nContent-Length: {LENGTH}\r\n\r\n")?;
         held.wait();
@@ -114,7 +128,14 @@ fn a_lazy_pull_gets_the_end_of_a_layer_and_its_fill_goes_on() {
     let get = |header| site.edge(0).request("GET", &path, &[header]).unwrap();
     assert_eq!(get(("range", "bytes=6999990-6999999")).body, layer[LENGTH - 10..]);
     let covered = get(("range", "bytes=6000000-6000009,6500000-6500009"));
-    assert!(covered.body == layer[6_000_000..6_500_010]);
+    if forbids_fill_ranges {
+        assert!(covered.body == layer[6_000_000..6_500_010]);
+    } else {
+        assert!(covered.head.header("content-type").starts_with("multipart/byteranges"));
+        for first in [6_000_000, 6_500_000] {
+            assert!(covered.body.windows(10).any(|bytes| *bytes == layer[first..first + 10]));
+        }
+    }
     gate.open();
     let stored = until("the fill ends without a reader", DEADLINE, || {
         Some(get(("cache-control", "only-if-cached"))).filter(|it| it.head.status == 200)

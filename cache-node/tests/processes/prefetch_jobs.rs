@@ -24,7 +24,10 @@ fn start_slow_origin() -> (ScriptedOrigin, Arc<Mutex<Vec<String>>>) {
     let sending = Arc::new(Mutex::new(Vec::new()));
     let shared = Arc::clone(&sending);
     let origin = ScriptedOrigin::start(move |request, out| {
-        let lines = format!("ETag: \"1\"\r\nContent-Length: {}", PIECES * PIECE.len());
+        let lines = format!(
+            "ETag: \"1\"\r\nAccept-Ranges: none\r\nContent-Length: {}",
+            PIECES * PIECE.len()
+        );
         write!(out, "HTTP/1.1 200 OK\r\nCache-Control: max-age=600\r\n{lines}\r\n\r\n")?;
         shared.lock().unwrap().push(request.target.clone());
         let sent = (0..PIECES).try_for_each(|_| {
