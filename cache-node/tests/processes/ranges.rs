@@ -1,6 +1,8 @@
 //! Tests ranges of large objects that are uncached or cached on other nodes. Only the needed parts
 //! are fetched, the origin sends each byte once, and a request for the whole object gets all of it.
 
+mod replaced;
+
 use std::io::Write;
 use std::net::TcpStream;
 use std::sync::Arc;

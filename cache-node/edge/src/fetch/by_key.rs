@@ -3,6 +3,9 @@
 
 use std::ops::Range;
 
+use shoal_http::caching::parts;
+use shoal_proto::ObjectHead;
+
 use super::Fetcher;
 use super::heap::on_heap;
 use super::request::types::{ATTEMPTS_MAX, Extent, FetchError, FetchRequest, Result};
@@ -53,6 +56,7 @@ impl Fetcher {
             match completed {
                 Err(error @ FetchError::OtherVersion { .. }) => {
                     tracing::info!(%error, "refetching an object that is stored in parts or lacks chunks");
+                    on_heap(|| self.remove_outline(stored.manifest().head(), &request)).await;
                     // First try the parts of the new version, if any; then fetch the whole object.
                     if request.avoid.is_some() {
                         if matches!(request.extent, Extent::Whole) {
@@ -80,6 +84,15 @@ impl Fetcher {
             return Err(FetchError::NotCached);
         }
         on_heap(|| self.pass_request(&request)).await.map(Fetched::Pass)
+    }
+
+    /// Removes an outdated outline. Its parts would otherwise answer the same client's range requests
+    /// until the new version is complete.
+    async fn remove_outline(&self, head: &ObjectHead, request: &FetchRequest) {
+        if parts::total(head).is_some() && request.may_refetch() {
+            let freshness = head.freshness;
+            self.inner.remove(head.key, move |head| head.freshness == freshness).await;
+        }
     }
 
     /// Answers with a stored object, unless the first chunk of `gap` has no source.

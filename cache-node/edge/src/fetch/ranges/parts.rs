@@ -1,15 +1,15 @@
 //! Assembles responses from parts. For a large object, the URL's key may hold only an outline
 //! ([`parts`]); each part is looked up, pulled, followed or filled like any other object.
 //!
-//! If the first part belongs to another version, the response restarts before the client has
-//! received anything. For a range, that also holds for the next few parts. If a later part does, a
-//! range is aborted, and a whole download continues in `changed_tag.rs`.
+//! Before a response begins, the first part that no node has is fetched. If the origin has another
+//! version by then, the response restarts before the client has received anything. If the version changes
+//! later, a range is aborted, and a whole download continues in `changed_tag.rs`.
 
 use std::ops::Range;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures::future::{BoxFuture, FutureExt, ready};
+use futures::future::{BoxFuture, FutureExt, join_all, ready};
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use http::Method;
 use parking_lot::Mutex;
@@ -19,6 +19,7 @@ use shoal_http::config::options::InParts;
 use shoal_proto::ObjectHead;
 use tokio::sync::watch;
 
+use crate::fetch::heap::on_heap;
 use crate::fetch::request::remaining_range::RemainingRange;
 use crate::fetch::request::types::{
     ATTEMPTS_MAX, BodyError, BodyStream, Extent, FetchError, FetchRequest, Lookup, ReadProgress,
@@ -37,10 +38,20 @@ pub(crate) const PARTS_AHEAD: usize = 4;
 const OWN_PARTS_AT_ONCE: usize = 2;
 /// How long a reader waits for the response to another reader's origin request that includes its part.
 const REQUESTED_PART_WAIT: Duration = Duration::from_secs(2);
+/// Most parts that are looked up on other nodes before a response begins, besides its last one.
+const CHECKED_PARTS_MAX: usize = 32;
+/// How long stored parts wait for the origin to confirm their version.
+const CONFIRMATION_WAIT: Duration = Duration::from_secs(5);
+
+/// Whether the origin has sent an object for this request. A fill that was already running may be from
+/// an earlier response.
+fn confirms_version(found: &FoundObject) -> bool {
+    matches!(found.tier, ResponseSource::Origin) && found.lookup == Lookup::Miss
+}
 
 impl FetchRequest {
     /// Whether the request may fetch the object anew if its parts are outdated.
-    pub(super) fn may_refetch(&self) -> bool {
+    pub(crate) fn may_refetch(&self) -> bool {
         self.fallback.is_none() && self.signed_range.is_none() && !self.client.only_if_cached
     }
 
@@ -111,6 +122,10 @@ impl Fetcher {
             }
             whole.current_part.send_replace(numbers.start);
             let part = whole.find_first_parts(first).await?;
+            let is_new = confirms_version(outline) || confirms_version(&part);
+            if !is_new && request.may_refetch() {
+                on_heap(|| whole.confirm_version(first)).await?;
+            }
             // The outline's source matters only if the origin has sent or confirmed it.
             let is_from_peer = matches!(tier, ResponseSource::Peer)
                 && matches!(lookup, Lookup::Miss | Lookup::Collapsed | Lookup::Replaced);
@@ -161,12 +176,8 @@ impl Assembly {
         if Some(range.end - range.start) == self.head.length || !self.request.may_refetch() {
             return Ok(last);
         }
-        // A fill that was already running may be from the same response as the outline.
-        let confirms = |found: &FoundObject| {
-            matches!(found.tier, ResponseSource::Origin) && found.lookup == Lookup::Miss
-        };
         for number in numbers.skip(1).take(PARTS_AHEAD) {
-            if confirms(&last) || self.has_part(number, range) {
+            if confirms_version(&last) || self.has_part(number, range) {
                 continue;
             }
             let (part, found) = self.find_part(number, range, reads.clone()).await?;
@@ -174,6 +185,54 @@ impl Assembly {
             last = found;
         }
         Ok(last)
+    }
+
+    /// Fails if the origin no longer has the parts that the cluster lacks. Clients such as wget would
+    /// complete an aborted response with the new version. An origin that fails or is late decides nothing.
+    async fn confirm_version(&self, range: &Range<u64>) -> Result<()> {
+        let fetch = async {
+            let number = self.find_unheld_part(range).await?;
+            Some(self.find_part(number, range, None).await)
+        };
+        match tokio::time::timeout(CONFIRMATION_WAIT, fetch).await {
+            Ok(Some(Ok(found))) => self.found_parts.lock().push(found),
+            Ok(Some(Err(error @ FetchError::OtherVersion { .. }))) => return Err(error),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// The first part of `range` that no node holds.
+    async fn find_unheld_part(&self, range: &Range<u64>) -> Option<u32> {
+        let inner = &self.fetcher.inner;
+        for numbers in self.list_parts_to_check(range).chunks(2 * PARTS_AHEAD) {
+            let mut lookups = Vec::new();
+            for number in numbers {
+                let key = ObjectPart::from_head(&self.head, *number)?
+                    .key(&inner.secret, &self.request.key);
+                lookups.push(inner.find_holders(&self.request.site, key));
+            }
+            if let Some(index) = join_all(lookups).await.iter().position(Option::is_none) {
+                return Some(numbers[index]);
+            }
+        }
+        None
+    }
+
+    /// The first parts of `range` that are not stored, arriving or found yet, and the last such part.
+    fn list_parts_to_check(&self, range: &Range<u64>) -> Vec<u32> {
+        let found: Vec<u32> = self.found_parts.lock().iter().map(|(part, _)| part.number).collect();
+        let inner = &self.fetcher.inner;
+        let is_absent = |part: ObjectPart| {
+            let key = part.key(&inner.secret, &self.request.key);
+            // In this order, since a part is stored before its growth ends.
+            inner.flights.growing(&key).is_none() && !inner.has_part(&key)
+        };
+        let mut absent = parts::covering(range).filter(|it| {
+            !found.contains(it) && ObjectPart::from_head(&self.head, *it).is_some_and(is_absent)
+        });
+        let last = absent.next_back();
+        absent.take(CHECKED_PARTS_MAX).chain(last).collect()
     }
 
     fn take_found_part(&self, number: u32) -> Option<(ObjectPart, FoundObject)> {
