@@ -202,7 +202,8 @@ impl Assembly {
         Ok(())
     }
 
-    /// The first part of `range` that no node holds.
+    /// The first part of `range` that no node holds. It may be arriving: fetching a later one would then
+    /// duplicate the bytes of a running request.
     async fn find_unheld_part(&self, range: &Range<u64>) -> Option<u32> {
         let inner = &self.fetcher.inner;
         for numbers in self.list_parts_to_check(range).chunks(2 * PARTS_AHEAD) {
@@ -219,18 +220,11 @@ impl Assembly {
         None
     }
 
-    /// The first parts of `range` that are not stored, arriving or found yet, and the last such part.
+    /// The first parts of `range` that are neither stored here nor found yet, and the last such part.
     fn list_parts_to_check(&self, range: &Range<u64>) -> Vec<u32> {
         let found: Vec<u32> = self.found_parts.lock().iter().map(|(part, _)| part.number).collect();
-        let inner = &self.fetcher.inner;
-        let is_absent = |part: ObjectPart| {
-            let key = part.key(&inner.secret, &self.request.key);
-            // In this order, since a part is stored before its growth ends.
-            inner.flights.growing(&key).is_none() && !inner.has_part(&key)
-        };
-        let mut absent = parts::covering(range).filter(|it| {
-            !found.contains(it) && ObjectPart::from_head(&self.head, *it).is_some_and(is_absent)
-        });
+        let mut absent =
+            parts::covering(range).filter(|it| !found.contains(it) && !self.has_part(*it, range));
         let last = absent.next_back();
         absent.take(CHECKED_PARTS_MAX).chain(last).collect()
     }
