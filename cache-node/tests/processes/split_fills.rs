@@ -107,8 +107,23 @@ fn ranges_never_add_up_to_a_body_with_a_wrong_digest() {
             Ok(())
         });
         assert!(rest.is_err(), "node {node}: {rest:?}");
+        // Neither does a range that resumes the download.
+        assert_eq!(read_range(&site, node, &blob, &(6 * MIB - 9..6 * MIB)), None, "node {node}");
         let whole = site.edge(node).get(&blob);
         assert!(!whole.is_ok_and(|reply| reply.head.status == 200), "node {node}");
+    }
+}
+
+#[test]
+fn a_download_with_a_wrong_digest_in_its_headers_cannot_be_resumed() {
+    let cluster = share_cluster(1);
+    let lines = format!("x-linked-etag: \"{}\"\r\n", "ab".repeat(32));
+    for access in ["shared", "origin"] {
+        let (store, gate) = start_store(FILE.clone(), 206, &lines);
+        gate.open();
+        let site = cluster.add_site_with(store.url(), json!({ "digests": true, "access": access }));
+        assert!(site.edge(0).get("/table").is_err(), "{access}");
+        assert_eq!(read_range(&site, 0, "/table", &FOOTER), None, "{access}");
     }
 }
 

@@ -101,6 +101,7 @@ use ranges::sampled::SampledFiles;
 use request::permissions::Permissions;
 use request::sharing_history::SharingHistory;
 use sources::split_fill::SplitConnections;
+use sources::wrong_digests::WrongDigests;
 
 /// Maximum number of queued copy requests.
 pub const COPY_QUEUE_MAX: usize = 256;
@@ -155,6 +156,7 @@ pub(crate) struct FetcherState {
     late_attempts: Locks<shoal_proto::ObjectKey>,
     /// Locked for the parts that an origin request includes, until their flights have begun.
     requested_parts: Locks<shoal_proto::ObjectKey>,
+    wrong_digests: WrongDigests,
     split_connections: SplitConnections,
     sampled_files: Mutex<SampledFiles>,
     pending_copies: PendingCopies,
@@ -204,6 +206,7 @@ impl Fetcher {
             challenges: Challenges::default(),
             late_attempts: Locks::default(),
             requested_parts: Locks::default(),
+            wrong_digests: WrongDigests::default(),
             split_connections: SplitConnections::default(),
             sampled_files: Mutex::default(),
             pending_copies: PendingCopies::default(),

@@ -9,6 +9,10 @@ use shoal_http::upstream::RequestPolicy;
 use super::types::{BodyError, FetchRequest, OriginResponse};
 use crate::origin::OriginError;
 
+/// The error of a mismatch. Followers of all releases receive only this text, so it must not change.
+pub(crate) const WRONG_DIGEST: &str =
+    "the content does not have the digest that its URL or headers name";
+
 /// The digests that the whole body of such a response must have.
 pub(crate) fn expected_digests(
     policy: &RequestPolicy,
@@ -40,7 +44,7 @@ pub(crate) fn check_digests(
         found,
         "the origin's body does not match the SHA-256 digest in its URL or headers; nothing is stored"
     );
-    Err(BodyError::new("the content does not have the digest that its URL or headers name"))
+    Err(BodyError::new(WRONG_DIGEST))
 }
 
 impl FetchRequest {

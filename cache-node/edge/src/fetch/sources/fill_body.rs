@@ -107,6 +107,7 @@ impl FlightJob {
                     .into_step();
             }
             Err(reason) => {
+                self.inner.wrong_digests.note_failure(self.key(), &reason);
                 tracing::info!(reason, "a fill was interrupted");
                 return FlightEnd::aborted(&reason).into_step();
             }

@@ -28,6 +28,7 @@
 //! | `split_plan` | PURE: when a fill opens another connection, and for which chunks |
 //! | `purge_duties` | lets purges and writes reach the objects of flights |
 //! | `resume_fill` | completes an object whose filler was lost |
+//! | `wrong_digests` | keeps clients from resuming a download that had a wrong digest |
 //! | `replacement` | replaces an incomplete object that the origin has changed |
 //! | `verify` | compares bodies with their digests |
 
@@ -56,3 +57,4 @@ pub(super) mod to_owner;
 pub(super) mod validate;
 pub(super) mod verify;
 mod withdrawal;
+pub(super) mod wrong_digests;

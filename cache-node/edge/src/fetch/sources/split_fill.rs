@@ -10,6 +10,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::stream::FuturesUnordered;
@@ -24,28 +25,41 @@ use tokio::sync::watch;
 use super::fill_body::BodyEnd;
 use super::split_plan::{FIRST_SEGMENT, RangeSupport, SegmentStep, SplitPlan, SplitRequest, TICK};
 use super::verify::WithheldChunk;
+use crate::clock;
 use crate::fetch::flights::job::FlightJob;
 use crate::fetch::request::types::{BodyStream, FetchError, OriginResponse};
 use crate::origin::{OriginError, PrioritySource};
 
 /// Most connections that the fills of one node and site open for speed.
 const SITE_CONNECTIONS_MAX: usize = 64;
+/// How long they open none after the origin has refused one as too many.
+const OVERLOAD_PAUSE: Duration = Duration::from_secs(300);
 const WRONG_LENGTH: &str = "the origin's body differs from its announced length";
 
 /// Counts the further connections of this node's fills, by budget: each holds a reference.
 #[derive(Default)]
-pub(crate) struct SplitConnections(Mutex<HashMap<String, Arc<()>>>);
+pub(crate) struct SplitConnections {
+    open: Mutex<HashMap<String, Arc<()>>>,
+    overloaded_at: Mutex<HashMap<String, Instant>>,
+}
 
 impl SplitConnections {
     fn register(&self, site: &Site) -> Arc<()> {
-        let mut by_budget = self.0.lock();
+        let mut by_budget = self.open.lock();
         by_budget.retain(|_, count| Arc::strong_count(count) > 1);
         Arc::clone(by_budget.entry(site.budget_name()).or_default())
     }
 
     /// How many more may be opened for speed. Half of the site's budget is left to other requests.
     fn count_spare(&self, site: &Site, nodes: usize) -> usize {
-        let open = self.0.lock().get(&site.budget_name()).map_or(0, |it| Arc::strong_count(it) - 1);
+        let mut overloaded = self.overloaded_at.lock();
+        overloaded.retain(|_, at| clock::since(*at) < OVERLOAD_PAUSE);
+        if overloaded.contains_key(&site.budget_name()) {
+            return 0;
+        }
+        drop(overloaded);
+        let open =
+            self.open.lock().get(&site.budget_name()).map_or(0, |it| Arc::strong_count(it) - 1);
         let share = site.budget.concurrent_requests.map(|all| all as usize / 2 / nodes.max(1));
         share.unwrap_or(usize::MAX).min(SITE_CONNECTIONS_MAX).saturating_sub(open)
     }
@@ -199,6 +213,7 @@ impl SplitFill<'_> {
         {
             self.withheld.send_replace(Some(WithheldChunk { index, data: None }));
         }
+        plan.is_followed = self.live.followers() > 0;
         let actions = plan.on_tick(&wanted, spare);
         self.live.decline_chunks(actions.declined);
         Ok(actions.requests)
@@ -220,7 +235,12 @@ impl SplitFill<'_> {
             rest.request = rest.request.in_background();
         }
         self.job.inner.metrics.fill_splits.inc();
-        let answer = judge_answer(rest.request().await);
+        let answer = judge_answer(rest.request().await.inspect(|(_, response)| {
+            if matches!(response.status.as_u16(), 429 | 503) {
+                let overloaded = &self.job.inner.split_connections.overloaded_at;
+                overloaded.lock().insert(self.job.request.site.budget_name(), clock::monotonic());
+            }
+        }));
         match answer {
             Ok(body) => {
                 self.plan.lock().on_answer(id);

@@ -35,7 +35,9 @@ const WINDOW_TICKS: u64 = 10;
 /// Only a segment that needs longer is split for speed. It is also the period of adjusting the width.
 const LONG_TICKS: u64 = 40;
 /// A failed trial is repeated only if the rest of the fill takes this many times as long as the trial.
-const RETRIAL_FACTOR: u64 = 64;
+const RETRIAL_FACTOR: u64 = 4;
+/// The same with followers. A trial delays their next chunks, and on full links they never catch up.
+const FOLLOWED_RETRIAL_FACTOR: u64 = 64;
 /// The pause after a temporary failure, which doubles each time.
 const RETRY_TICKS: u64 = 20;
 /// The segment of the response with which the fill began.
@@ -120,6 +122,8 @@ enum SpeedPhase {
 /// The segments of one fill.
 pub(super) struct SplitPlan {
     chunk_bytes: u64,
+    /// Other nodes follow the fill.
+    pub(super) is_followed: bool,
     is_large: bool,
     support: RangeSupport,
     /// In the order of their chunks.
@@ -141,6 +145,7 @@ impl SplitPlan {
     pub(super) fn new(chunks: Range<u32>, chunk_bytes: u64, support: RangeSupport) -> Self {
         Self {
             chunk_bytes,
+            is_followed: false,
             is_large: chunks.len() as u64 * chunk_bytes >= PARTS_FROM_BYTES,
             support,
             segments: vec![FillSegment { id: FIRST_SEGMENT, chunks, ..FillSegment::default() }],
@@ -230,9 +235,10 @@ impl SplitPlan {
         self.adopt_answers();
     }
 
-    /// The origin does not send the range of a request.
+    /// The origin does not send the range of a request. It may be at its limit of connections, so all
+    /// requests for speed are given up.
     pub(super) fn on_refusal(&mut self, id: u32, support: RangeSupport) {
-        self.pending.retain(|(request, _)| request.id != id);
+        self.pending.retain(|(request, _)| request.id != id && request.is_awaited);
         self.restrict(support);
         if self.pause_ticks == 0 {
             self.pause_ticks = self.next_pause_ticks;
@@ -258,13 +264,15 @@ impl SplitPlan {
     /// Turns answers into segments, from the back. Forgets requests that can no longer become one.
     fn adopt_answers(&mut self) {
         let mut pending = std::mem::take(&mut self.pending);
+        let is_batch_answered =
+            pending.iter().all(|(it, is_answered)| it.is_awaited || *is_answered);
         pending.sort_by_key(|(request, _)| request.chunks.start);
         for (request, is_answered) in pending.into_iter().rev() {
             let Range { start, end } = request.chunks;
             let parent = self.segments.iter().position(|it| it.chunks.contains(&start));
             let Some(parent) = parent else { continue };
             let is_last = self.segments[parent].chunks.end == end;
-            if is_last && is_answered {
+            if is_last && is_answered && (request.is_awaited || is_batch_answered) {
                 self.segments[parent].chunks.end = start;
                 let new = FillSegment { id: request.id, chunks: start..end, ..Default::default() };
                 self.segments.insert(parent + 1, new);
@@ -395,7 +403,8 @@ impl SplitPlan {
         open: usize,
     ) -> Vec<SplitRequest> {
         let RateWindow { ticks, blocked_ticks, bytes } = self.window;
-        let is_affordable = ticks == WINDOW_TICKS || left_ticks >= RETRIAL_FACTOR * ticks;
+        let factor = if self.is_followed { FOLLOWED_RETRIAL_FACTOR } else { RETRIAL_FACTOR };
+        let is_affordable = ticks == WINDOW_TICKS || left_ticks >= factor * ticks;
         if ticks != self.window_ticks || 2 * blocked_ticks >= ticks || !is_affordable {
             return Vec::new();
         }

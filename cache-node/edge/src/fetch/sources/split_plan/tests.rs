@@ -15,6 +15,7 @@ struct SimulatedOrigin {
     connections_max: usize,
     refusal: RangeSupport,
     spare: usize,
+    is_followed: bool,
     wanted: &'static [u32],
 }
 
@@ -23,6 +24,7 @@ const LIMITED: SimulatedOrigin = SimulatedOrigin {
     connections_max: 100,
     refusal: RangeSupport::Usable,
     spare: 100,
+    is_followed: true,
     wanted: &[],
 };
 
@@ -64,6 +66,7 @@ impl SimulatedFill {
 
 fn simulate(origin: &SimulatedOrigin) -> SimulatedFill {
     let mut plan = SplitPlan::new(0..CHUNKS, CHUNK, RangeSupport::Usable);
+    plan.is_followed = origin.is_followed;
     let mut fill = SimulatedFill::default();
     fill.connections.insert(FIRST_SEGMENT, 0);
     while !plan.is_complete() {
@@ -101,6 +104,8 @@ fn a_full_link_costs_one_trial() {
     let fill = simulate(&SimulatedOrigin { link: 1, ..LIMITED });
     assert_eq!(fill.requests, 1);
     assert!(fill.arrivals[&200] <= 201 + WINDOW_TICKS);
+    let alone = simulate(&SimulatedOrigin { link: 1, is_followed: false, ..LIMITED });
+    assert_eq!(alone.requests, 2, "without followers, the trial is repeated");
 }
 
 #[test]
@@ -155,4 +160,14 @@ fn only_a_chunk_that_has_not_begun_is_withheld() {
     assert_eq!(plan.find_chunk_to_withhold(2, &[2]), Some(1));
     while plan.claim_chunk(FIRST_SEGMENT) != SegmentStep::Close {}
     assert_eq!(plan.find_chunk_to_withhold(2, &[2]), None);
+}
+
+#[test]
+fn one_refusal_closes_all_new_connections_for_speed() {
+    let mut plan = SplitPlan::new(0..3, CHUNK, RangeSupport::Usable);
+    let requests = plan.request_ranges(&[1, 2], 3, false);
+    plan.on_answer(requests[0].id);
+    plan.on_refusal(requests[1].id, RangeSupport::Usable);
+    assert_eq!(plan.claim_chunk(requests[0].id), SegmentStep::Close);
+    assert_eq!(plan.segments[0].chunks, 0..3);
 }
