@@ -41,11 +41,19 @@ fn read_voters(cluster: &Cluster, queried: &str) -> Option<ReportedVoters> {
     Some(seen)
 }
 
+/// During a change from two voters to three, the status lists all three, but a quorum still needs both
+/// former voters.
+fn is_change_finished(cluster: &Cluster, leader: &str) -> bool {
+    let listed = cluster.control(leader, &["members", "--json"]);
+    serde_json::from_str::<serde_json::Value>(&listed.output).is_ok_and(|it| it["joint"] == false)
+}
+
 /// Waits until `count` of `all` nodes are voters and the others are standbys.
 fn await_voters(cluster: &Cluster, member: &str, count: usize, all: usize) -> ReportedVoters {
     until(&format!("{count} voters of {all}"), SETTLE_DEADLINE, || {
         let seen = read_voters(cluster, member)?;
-        (seen.voters.len() == count && seen.standbys.len() == all - count).then_some(seen)
+        let has_all = seen.voters.len() == count && seen.standbys.len() == all - count;
+        (has_all && is_change_finished(cluster, &seen.leader)).then_some(seen)
     })
 }
 
