@@ -198,8 +198,16 @@ impl FenceTable {
         fences
     }
 
+    /// A page of displaced fences, after whose last position a reader can continue. The fences of the
+    /// archive's last position are left for [`FenceTable::after`], since some may still be in the table.
+    pub(super) fn read_whole_positions(&self, position: u64) -> Vec<v1::Fence> {
+        let mut page = self.read_archived_page(position);
+        page.retain(|fence| fence.position < self.floor);
+        page
+    }
+
     /// The first displaced fences after `position`; none if some are lost.
-    pub(super) fn read_archived_page(&self, position: u64) -> Vec<v1::Fence> {
+    fn read_archived_page(&self, position: u64) -> Vec<v1::Fence> {
         let archive = self.archive.read();
         if !(archive.complete_after..self.floor).contains(&position) {
             return Vec::new();
@@ -283,6 +291,24 @@ mod tests {
     /// As in the data of release 0.3.
     fn lose_archive(table: &FenceTable) {
         *table.archive.write() = FenceArchive::after(table.floor);
+    }
+
+    #[test]
+    fn pages_miss_no_fence_of_a_position_that_is_partly_displaced() {
+        let mut table = FenceTable::default();
+        let count = 2 * FENCES_MAX + 150;
+        for number in 0..count as u64 {
+            table.add(1 + number / 100, key_fence(number));
+        }
+        let mut received = Vec::<v1::Fence>::new();
+        let mut position = 0;
+        for _ in 0..3 {
+            received.extend(table.read_whole_positions(position));
+            position = received.last().unwrap().position;
+        }
+        received.extend(table.after(position));
+        assert_eq!(received.len(), count);
+        assert!(received.iter().all(|fence| fence.matcher.is_some()));
     }
 
     #[test]

@@ -419,7 +419,7 @@ impl Index {
     /// The first page of the older fences after `position`, of which [`Index::fences_after`] returns
     /// only one page.
     pub(super) fn read_archived_fences(&self, position: u64) -> Vec<v1::Fence> {
-        self.read(|live| live.tables.fences.read_archived_page(position))
+        self.read(|live| live.tables.fences.read_whole_positions(position))
     }
 
     /// The position with which a head is proposed, also if many unrelated purges followed its fill.
