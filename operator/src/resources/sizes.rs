@@ -65,18 +65,18 @@ impl MemoryNeed {
         };
         let configured = |variable: &str| option(variable)?.parse::<u64>().ok();
         let by_size = store_budget(&pool.spec.storage.size) / MEAN_OBJECT_BYTES;
-        let objects = match configured("SHOAL_STORE_OBJECTS") {
-            Some(objects) => objects * OBJECT_BYTES,
-            // With less memory, the node would store fewer objects.
-            None if by_size > OBJECTS_MIN => by_size * OBJECT_BYTES * OBJECTS_MEMORY_DIVISOR,
-            None => OBJECTS_MIN * OBJECT_BYTES,
-        };
+        let stated_objects = configured("SHOAL_STORE_OBJECTS");
+        let objects = stated_objects.unwrap_or(by_size.max(OBJECTS_MIN)) * OBJECT_BYTES;
         let connections = configured("SHOAL_CONNECTIONS_MAX").unwrap_or(CONNECTIONS);
         let slow = bodies.max(64 * MIB) + connections * CONNECTION_BYTES;
         // Members' configuration uses `64MiB` where Kubernetes uses `64Mi`.
         let buffers = option("SHOAL_BUFFER_MEMORY")
             .map_or(BUFFER_BYTES, |size| parse_bytes(size.trim_end_matches('B')));
-        let peak_bytes = (bodies + slow + objects + FIXED_BYTES).saturating_add(buffers);
+        let mut peak_bytes = (bodies + slow + objects + FIXED_BYTES).saturating_add(buffers);
+        if stated_objects.is_none() {
+            // With less memory, the node would store fewer objects.
+            peak_bytes = peak_bytes.max(objects * OBJECTS_MEMORY_DIVISOR);
+        }
         Self { start_bytes: bodies + START_BYTES, peak_bytes }
     }
 }

@@ -98,7 +98,7 @@ fn pods_have_requests_and_a_limit_that_fits() {
     };
     let mib = |mib: u64| (mib << 20).to_string();
     let own = json!({ "cpu": "100m", "memory": mib(512) });
-    assert_eq!(effective(json!({})), [own, json!({ "memory": mib(1_904) })]);
+    assert_eq!(effective(json!({})), [own, json!({ "memory": mib(1_760) })]);
     assert_eq!(
         effective(json!({ "requests": { "cpu": "2" } })),
         [json!({ "cpu": "2" }), json!(null)]
@@ -118,13 +118,13 @@ fn memory_limit_grows_with_the_nodes_own_limits() {
         spec.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
         sizes::MemoryNeed::for_node(&cluster(json!({})), &pool(spec)).peak_bytes >> 20
     };
-    // Bodies twice, the objects of 9 GiB thrice, 8,192 slow clients, 384 MiB, and the buffers.
-    assert_eq!(limit_mib(json!({})), 256 + 256 + 432 + 512 + 384 + 64);
-    assert_eq!(limit_mib(json!({ "memory": "1Gi" })), 1_024 + 1_024 + 432 + 512 + 384 + 64);
+    // Bodies twice, the objects of 18 GiB, 8,192 slow clients, 384 MiB, and the buffers.
+    assert_eq!(limit_mib(json!({})), 256 + 256 + 288 + 512 + 384 + 64);
+    assert_eq!(limit_mib(json!({ "memory": "1Gi" })), 1_024 + 1_024 + 288 + 512 + 384 + 64);
     let few = json!({ "config": { "store.objects": 16_384, "edge.connections_max": 1_024 } });
     assert_eq!(limit_mib(few), 256 + 256 + 2 + 64 + 384 + 64);
     for (size, mib) in [("1GiB", 1_024), ("2048KiB", 2), ("0B", 0)] {
-        assert_eq!(limit_mib(json!({ "config": { "edge.buffer_memory": size } })), 1_840 + mib);
+        assert_eq!(limit_mib(json!({ "config": { "edge.buffer_memory": size } })), 1_696 + mib);
     }
     // A node stores no more objects than fit into a third of its limit.
     let large = limit_mib(json!({ "storage": { "size": "1Ti" } }));
