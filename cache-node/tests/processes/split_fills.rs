@@ -9,8 +9,8 @@ use std::time::Duration;
 use serde_json::json;
 
 use crate::common::{
-    AfterReply, OriginGate, ScriptedOrigin, Site, answer, digest, generate_bytes, share_cluster,
-    until,
+    AfterReply, ClusterSetup, OriginGate, ScriptedOrigin, Site, answer, digest, generate_bytes,
+    share_cluster, turn, until,
 };
 use crate::publication::until_published;
 
@@ -175,4 +175,25 @@ fn cache_status_names_the_source_of_the_parts() {
         let head = site.edge(node).request("GET", "/film", &[("range", &range)]).unwrap().head;
         assert!(head.header("cache-status").contains("detail=origin"), "{head:?}");
     }
+}
+
+#[test]
+fn a_wrong_file_that_is_larger_than_the_store_cannot_be_resumed() {
+    let _turn = turn();
+    let file = generate_bytes(0, 17 * MIB);
+    let lines = format!("cache-control: max-age=600\r\nx-linked-etag: \"{}\"", "ab".repeat(32));
+    let origin = ScriptedOrigin::start(move |request, out| match request.range {
+        Some(_) => {
+            let lines = format!("{lines}\r\ncontent-range: bytes 5-9/{}", file.len());
+            answer(request, out, 206, &lines, &file[5..10])
+        }
+        None => answer(request, out, 200, &lines, &file),
+    });
+    let folder = tempfile::tempdir().unwrap();
+    let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, 1);
+    let cluster = setup.flags(&["--store-budget", "16MiB"]).start();
+    let site = cluster.add_site_with(origin.url(), json!({ "digests": true }));
+    assert!(read_range(&site, 0, "/other", &(5..10)).is_some());
+    assert!(site.edge(0).get("/table").is_err());
+    assert_eq!(read_range(&site, 0, "/table", &(5..10)), None);
 }

@@ -4,7 +4,6 @@
 use std::ops::Range;
 
 use shoal_http::caching::parts;
-use shoal_proto::ObjectHead;
 
 use super::Fetcher;
 use super::heap::on_heap;
@@ -13,6 +12,7 @@ use super::response::fetched::Fetched;
 use super::response::found::{FoundObject, LookupResult};
 use super::sources::wrong_digests::await_verification;
 use crate::origin::OriginError;
+use crate::store::StoredObject;
 
 impl Fetcher {
     /// Reads the response for a key without checking permissions. Switches to a variant's key if
@@ -60,7 +60,7 @@ impl Fetcher {
             match completed {
                 Err(error @ FetchError::OtherVersion { .. }) => {
                     tracing::info!(%error, "refetching an object that is stored in parts or lacks chunks");
-                    on_heap(|| self.remove_outline(stored.manifest().head(), &request)).await;
+                    on_heap(|| self.remove_outline(&stored, &request)).await;
                     // First try the parts of the new version, if any; then fetch the whole object.
                     if request.avoid.is_some() {
                         if matches!(request.extent, Extent::Whole) {
@@ -92,8 +92,10 @@ impl Fetcher {
 
     /// Removes an outdated outline. Its parts would otherwise answer the same client's range requests
     /// until the new version is complete.
-    async fn remove_outline(&self, head: &ObjectHead, request: &FetchRequest) {
+    async fn remove_outline(&self, stored: &StoredObject, request: &FetchRequest) {
+        let head = stored.manifest().head();
         if parts::total(head).is_some() && request.may_refetch() {
+            self.inner.outdated_outlines.insert(stored.manifest_id());
             let freshness = head.freshness;
             self.inner.remove(head.key, move |head| head.freshness == freshness).await;
         }

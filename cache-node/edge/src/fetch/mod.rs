@@ -100,6 +100,7 @@ use public::check::PublicChecks;
 use ranges::sampled::SampledFiles;
 use request::permissions::Permissions;
 use request::sharing_history::SharingHistory;
+use sources::recent_findings::RecentFindings;
 use sources::split_fill::SplitConnections;
 use sources::wrong_digests::WrongDigests;
 
@@ -156,6 +157,8 @@ pub(crate) struct FetcherState {
     late_attempts: Locks<shoal_proto::ObjectKey>,
     /// Locked for the parts that an origin request includes, until their flights have begun.
     requested_parts: Locks<shoal_proto::ObjectKey>,
+    /// Outlines whose parts the origin no longer has. Peers may still offer them.
+    outdated_outlines: RecentFindings<shoal_proto::ManifestId>,
     wrong_digests: WrongDigests,
     split_connections: SplitConnections,
     sampled_files: Mutex<SampledFiles>,
@@ -206,6 +209,7 @@ impl Fetcher {
             challenges: Challenges::default(),
             late_attempts: Locks::default(),
             requested_parts: Locks::default(),
+            outdated_outlines: RecentFindings::default(),
             wrong_digests: WrongDigests::default(),
             split_connections: SplitConnections::default(),
             sampled_files: Mutex::default(),

@@ -28,6 +28,7 @@ use super::request::grant::Authorization;
 use super::request::types::{FetchRequest, Result};
 use super::response::fetched::Fetched;
 use super::sources::verify;
+use super::sources::wrong_digests::guard_oversized;
 
 /// How long an attempt goes on after its client has got a fallback. Meanwhile, further requests with
 /// the same identity wait for its probe.
@@ -41,6 +42,7 @@ impl Fetcher {
     pub async fn get(&self, request: FetchRequest) -> Result<Fetched> {
         let site = Arc::clone(&request.site);
         let policy = Arc::clone(&request.policy);
+        let key = request.key;
         let has_body = request.method == Method::GET;
         let fetched = match request.own_url.clone() {
             Some(own) => {
@@ -52,7 +54,8 @@ impl Fetcher {
         };
         Ok(match fetched {
             Fetched::Pass(response) if has_body => {
-                Fetched::Pass(verify::verify_passed(&site, &policy, response))
+                let response = verify::verify_passed(&site, &policy, response);
+                Fetched::Pass(guard_oversized(&self.inner, &site, key, response)?)
             }
             fetched => fetched,
         })

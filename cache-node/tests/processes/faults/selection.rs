@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::load::{FaultLoadPlan, RunningLoad, loadtest};
-use crate::common::{Cluster, ClusterSetup, Origin, turn, until, wide_turn};
+use crate::common::{Cluster, ClusterSetup, Origin, turn, until, whole_turn};
 
 /// The deadline for reaching the desired number of voters after a start, and for a returning member
 /// to appear.
@@ -70,7 +70,8 @@ fn edges<'a>(cluster: &'a Cluster, except: &str) -> Vec<&'a str> {
 
 #[test]
 fn three_of_five_nodes_vote_and_a_lost_voter_is_replaced() {
-    let _turn = wide_turn();
+    // After the kill, a quorum needs both remaining voters to answer in time while they serve the load.
+    let _turn = whole_turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
     let flags = ["--auto", "5", "--replace-after", REPLACE_AFTER];

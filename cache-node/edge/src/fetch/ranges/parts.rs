@@ -114,6 +114,12 @@ impl Fetcher {
         if let (Some(first), &Method::GET) = (request.ranges(length).first(), &request.method) {
             let numbers = parts::covering(first);
             let may_refetch = request.avoid.is_none() && request.may_refetch();
+            if may_refetch {
+                let id = outline.wait_until_stored().await?.manifest_id();
+                if self.inner.outdated_outlines.contains(&id) {
+                    return Err(FetchError::OtherVersion { origin: request.site.origin() });
+                }
+            }
             if may_refetch && lookup == Lookup::Hit && !whole.has_part(numbers.start, first) {
                 let stored = outline.wait_until_stored().await?;
                 if self.inner.has_newer_on_peers(&stored).await {

@@ -29,6 +29,7 @@
 //! | `purge_duties` | lets purges and writes reach the objects of flights |
 //! | `resume_fill` | completes an object whose filler was lost |
 //! | `wrong_digests` | keeps clients from resuming a download that had a wrong digest |
+//! | `recent_findings` | a short list of wrong or outdated objects |
 //! | `replacement` | replaces an incomplete object that the origin has changed |
 //! | `verify` | compares bodies with their digests |
 
@@ -47,6 +48,7 @@ pub(super) mod individual;
 pub(super) mod own_url;
 pub(super) mod purge_duties;
 mod receive;
+pub(super) mod recent_findings;
 mod replacement;
 pub(super) mod resume_fill;
 pub(super) mod slow_peers;

@@ -1,51 +1,75 @@
 //! Remembers the keys whose content did not match its digest. A client resumes an aborted download
 //! with a range, and would complete the wrong file if that range were sent unverified.
 
-use std::collections::VecDeque;
-use std::time::{Duration, Instant};
+use std::sync::Arc;
 
-use parking_lot::Mutex;
+use futures::TryStreamExt;
+use http::StatusCode;
+use shoal_http::site::Site;
 use shoal_proto::ObjectKey;
 
-use crate::clock;
+use super::recent_findings::RecentFindings;
+use crate::fetch::FetcherState;
 use crate::fetch::request::digests::WRONG_DIGEST;
-use crate::fetch::request::types::{FetchRequest, Result};
+use crate::fetch::request::types::{BodyError, FetchError, FetchRequest, OriginResponse, Result};
 use crate::fetch::response::found::FoundObject;
 use crate::origin::OriginError;
 
-/// How long after a mismatch the ranges of a key wait for the verification.
-const REMEMBERED_FOR: Duration = Duration::from_secs(600);
-/// Most keys that are remembered.
-const KEYS_MAX: usize = 256;
-
-/// This node's recent mismatches, the oldest first.
+/// This node's recent mismatches.
 #[derive(Default)]
-pub(crate) struct WrongDigests(Mutex<VecDeque<(ObjectKey, Instant)>>);
+pub(crate) struct WrongDigests {
+    filled: RecentFindings<ObjectKey>,
+    /// Files that are larger than the store, so that no fill can verify their ranges.
+    oversized: RecentFindings<ObjectKey>,
+}
 
 impl WrongDigests {
     /// Call this before the readers of a failed fill see its end.
     pub(super) fn note_failure(&self, key: ObjectKey, reason: &str) {
-        if !reason.ends_with(WRONG_DIGEST) {
-            return;
+        if reason.ends_with(WRONG_DIGEST) {
+            self.filled.insert(key);
         }
-        let mut keys = self.0.lock();
-        keys.retain(|(known, _)| *known != key);
-        if keys.len() == KEYS_MAX {
-            keys.pop_front();
-        }
-        keys.push_back((key, clock::monotonic()));
     }
 
     /// Whether the request has a range that may only come from a verified object.
     pub(crate) fn restricts(&self, request: &FetchRequest) -> bool {
         request.range.is_some()
             && request.policy.verifies_headers
-            && self
-                .0
-                .lock()
-                .iter()
-                .any(|(key, at)| *key == request.key && clock::since(*at) < REMEMBERED_FOR)
+            && self.filled.contains(&request.key)
     }
+}
+
+fn describe_mismatch(site: &Site) -> FetchError {
+    OriginError::Malformed { origin: site.origin(), reason: WRONG_DIGEST.to_owned() }.into()
+}
+
+/// Records the mismatch of a passed file that is larger than the store.
+///
+/// # Errors
+/// When the response is a range of such a file.
+pub(crate) fn guard_oversized(
+    inner: &Arc<FetcherState>,
+    site: &Site,
+    key: ObjectKey,
+    mut response: OriginResponse,
+) -> Result<OriginResponse> {
+    if !site.digests {
+        return Ok(response);
+    }
+    if response.status == StatusCode::PARTIAL_CONTENT
+        && inner.wrong_digests.oversized.contains(&key)
+    {
+        return Err(describe_mismatch(site));
+    }
+    if response.length.is_some_and(|length| length > inner.store.usage().budget_bytes) {
+        let inner = Arc::clone(inner);
+        response.body = Box::pin(response.body.inspect_err(move |error: &BodyError| {
+            if error.0 == WRONG_DIGEST {
+                inner.wrong_digests.oversized.insert(key);
+            }
+        }));
+    }
+    Ok(response)
 }
 
 /// Waits until a growing object has ended.
@@ -60,6 +84,5 @@ pub(crate) async fn await_verification(found: &FoundObject, request: &FetchReque
     {
         return Ok(());
     }
-    let reason = WRONG_DIGEST.to_owned();
-    Err(OriginError::Malformed { origin: request.site.origin(), reason }.into())
+    Err(describe_mismatch(&request.site))
 }
