@@ -345,8 +345,14 @@ impl PeerPull<'_> {
         if lease.is_none() && self.job.judge(manifest.head()).is_fresh() {
             return None;
         }
-        // The index reports a soft purge as 0.
-        if indexed.fresh_until_ms == 0 || manifest.head().freshness.is_fresh(clock::unix_ms()) {
+        // The index reports 0 for a soft purge, but also for a response that was stale on arrival. This
+        // node can tell them apart if it knows all fences since the fill.
+        let may_be_purged = indexed.fresh_until_ms == 0
+            && !inner.directory.fences(|fences| {
+                let subject = manifest.head().into();
+                fences.admits(&subject, 0) && fences.vouch_for(&subject).is_some()
+            });
+        if may_be_purged || manifest.head().freshness.is_fresh(clock::unix_ms()) {
             manifest = expire(&manifest);
         }
         let usage = self.job.judge_stale(manifest.head(), lease.is_some());
