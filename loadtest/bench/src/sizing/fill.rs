@@ -48,9 +48,9 @@ impl SizingObjects {
         self.count.div_ceil(3)
     }
 
-    /// A budget in which nothing is evicted.
+    /// A budget in which nothing is evicted. A store holds at most one object per 4 KiB of its budget.
     pub(super) fn budget_bytes(&self) -> u64 {
-        (1 << 30) + self.count * (2 * self.object_bytes + 2_048)
+        (1 << 30) + self.count * (2 * self.object_bytes + 8_192)
     }
 
     fn build(&self, number: u64) -> Result<(Manifest, Bytes)> {
