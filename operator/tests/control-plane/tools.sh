@@ -6,6 +6,7 @@
 #   tools.sh         helm, kubeconform, kube-score, schemas/ of Kubernetes' own kinds, and
 #                    definitions/ of those of Prometheus' operator that the chart makes
 #   tools.sh helm3   these, and the last helm of the line before as helm3
+#   tools.sh e2e     only helm, helm3 and definitions/
 set -euo pipefail
 
 helm=v4.2.4
@@ -31,7 +32,7 @@ give_up() {
 }
 
 case ${1:-} in
-'' | helm3) ;;
+'' | helm3 | e2e) ;;
 *) give_up "no such tool: $1" ;;
 esac
 
@@ -150,10 +151,12 @@ exec 9>"$cache/chart-tools.lock"
 flock 9
 export GOCACHE=$cache/chart-tools-go-build
 provide_helm helm 4.2.0 "$helm"
-[ "${1:-}" != helm3 ] || provide_helm helm3 3.19.0 "$helm3"
-take_schemas
+[ -z "${1:-}" ] || provide_helm helm3 3.19.0 "$helm3"
 take_definitions
-go_install kubeconform "github.com/yannh/kubeconform/cmd/kubeconform@$kubeconform"
-go_install kube-score "github.com/zegl/kube-score/cmd/kube-score@$kube_score"
+if [ "${1:-}" != e2e ]; then
+    take_schemas
+    go_install kubeconform "github.com/yannh/kubeconform/cmd/kubeconform@$kubeconform"
+    go_install kube-score "github.com/zegl/kube-score/cmd/kube-score@$kube_score"
+fi
 rm -rf "$GOCACHE"
 printf '%s\n' "$folder"

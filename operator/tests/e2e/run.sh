@@ -90,7 +90,7 @@ start() {
     [ ! -w "$shares" ] || echo "${E2E_SHARES:-8192}" >"$shares"
 }
 
-tools=$("$here/../control-plane/tools.sh" helm3)
+tools=$("$here/../control-plane/tools.sh" e2e)
 PATH=$tools:$PATH
 if [ "${E2E:-}" = down ]; then
     "$here/cluster.sh" down
