@@ -277,7 +277,7 @@ tests:
           - exp_labels: {cluster: a, severity: warning}
             exp_annotations:
               summary: 'a has lost members'
-              description: '2 are down, and were not stopped in order.'
+              description: '2 are down without a graceful stop.'
   - name: ShoalDiskFull
     interval: 1m
     input_series:
@@ -641,7 +641,7 @@ tests:
           - exp_labels: {cluster: a, severity: info}
             exp_annotations:
               summary: 'Larger stores would save much of the origins'' traffic of a'
-              description: '30% of it, if they were half as large again.'
+              description: '30% of it, if the stores were 50 % larger.'
   - name: ShoalSessionDown
     interval: 1m
     input_series:

@@ -195,7 +195,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.cluster }} has lost members'
-          description: '{{ $value }} are down, and were not stopped in order.'
+          description: '{{ $value }} are down without a graceful stop.'
 
   - name: shoal.nodes
     rules:
@@ -271,7 +271,7 @@ groups:
         labels: {severity: info}
         annotations:
           summary: Larger stores would save much of the origins' traffic of {{ $labels.cluster }}
-          description: '{{ $value | humanizePercentage }} of it, if they were half as large again.'
+          description: '{{ $value | humanizePercentage }} of it, if the stores were 50 % larger.'
       - alert: ShoalPinHasTooFewCopies
         expr: max by (namespace, cluster, state) (shoal_pins{state=~"degraded|lost"}) > 0
         for: 10m

@@ -67,14 +67,16 @@ OVERVIEW = ("shoal-overview", "Shoal: overview", "", [
         stat("Nodes in pure mode", "short",
              f"sum(shoal_mode{narrowed(BY, PURE)} unless on (namespace, cluster, instance) "
              f"shoal_member_info{narrowed(BY, SUPER_ROLE)})",
-             "Nodes that reach no super-node.", [(1, "red")], link="super-nodes", width=8),
+             "Nodes that reach no quorum of super-nodes.",
+             [(1, "red")], link="super-nodes", width=8),
         stat("Members lost", "short",
              "sum(max by (namespace, cluster) "
              f"(shoal_index_members{narrowed(BY, DOWN)}))",
              "Down without a graceful stop.", [(1, "orange")], width=8),
         stat("Fullest disk", "percentunit",
              f"1 - min(shoal_disk_free_bytes{BY} / (shoal_disk_size_bytes{BY} > 0))",
-             "Of all members' data.", [(0.9, "orange"), (0.95, "red")], link="nodes", width=8),
+             "The fullest of the disks that hold the members' data directories.",
+             [(0.9, "orange"), (0.95, "red")], link="nodes", width=8),
         stat("Next certificate expiry", "s",
              f"min(shoal_certificate_not_after_timestamp_seconds{BY}) - time()",
              "Of all members and sites. Negative if a certificate has expired.",
@@ -85,7 +87,8 @@ OVERVIEW = ("shoal-overview", "Shoal: overview", "", [
              "Share of the delivered bytes that did not come from origins.",
              [(0.5, "orange"), (0.8, "green")], low="red", link="sites"),
         stat("Offload, requests", "percentunit", request_offload(),
-             "Share of the requests served without the origin. Validations, refusals and 5xx lower it.",
+             "Share of the requests served without the origin. Revalidations, refusals and 5xx "
+             "lower it.",
              [(0.5, "orange"), (0.8, "green")], low="red", link="sites"),
         stat("Origin traffic saved", "bytes",
              f"sum(increase(shoal_edge_response_bytes_total{narrowed(BY, CONTENT)}[$__range])) "
@@ -94,17 +97,18 @@ OVERVIEW = ("shoal-overview", "Shoal: overview", "", [
              "zero: more was fetched than delivered, as by prefetches."),
         stat("Potential savings with 50 % more disk", "binBps",
              rate("shoal_store_ghost_hit_bytes_total"),
-             "Bytes of lookups that would have hit with half as large a budget again.",
+             "Bytes of the misses that a 50 % larger store.budget would have turned into hits.",
              low="text"),
     ]),
     ("Latency and traffic", [
         stat("Time to first byte, p50", "s", quantile(0.5, "shoal_edge_first_byte_seconds"),
-             "Half of the requests wait no longer for their response head.",
+             "Half of the requests get their response headers within this time.",
              [(0.1, "orange"), (1, "red")], link="nodes"),
         stat("Time to first byte, p99", "s", quantile(0.99, "shoal_edge_first_byte_seconds"),
              "One request in a hundred waits longer. ShoalSlowFirstByte fires above a second.",
              [(0.5, "orange"), (1, "red")], link="nodes"),
-        stat("Requests", "reqps", rate("shoal_edge_requests_total"), "Of clients.", low="text"),
+        stat("Requests", "reqps", rate("shoal_edge_requests_total"),
+             "Client requests.", low="text"),
         stat("Delivered", "binBps", rate("shoal_edge_response_bytes_total"),
              "Body bytes to clients.", low="text"),
     ]),
@@ -118,7 +122,8 @@ OVERVIEW = ("shoal-overview", "Shoal: overview", "", [
               "By the source of the response.", stacked=True),
         graph("Offload over time", "percentunit",
               [(offload(), "bytes"), (request_offload(), "requests")],
-              "It falls when new objects are asked for, and stays low when stores are too small.",
+              "Offload falls when clients request new objects, and stays low if the stores are "
+              "too small.",
               top=1),
         graph("From origins and to clients", "binBps", [
             (rate("shoal_edge_response_bytes_total"), "to clients"),
@@ -129,7 +134,7 @@ OVERVIEW = ("shoal-overview", "Shoal: overview", "", [
         graph("Time to first byte", "s", [
             (quantile(q, "shoal_edge_first_byte_seconds"), name)
             for q, name in ((0.5, "p50"), (0.95, "p95"), (0.99, "p99"))],
-            "From a request's arrival to its response head."),
+            "From a request's arrival to its response headers."),
         graph("Time to first byte by source, p95", "s",
               [(quantile(0.95, "shoal_edge_first_byte_seconds", by="tier"), "{{tier}}")],
               "Origin and pass are the origin's time; memory, disk and peer are Shoal's own."),
@@ -142,8 +147,8 @@ OVERVIEW = ("shoal-overview", "Shoal: overview", "", [
             (rate("shoal_origin_failures_total"), "failures of origins"),
             (rate("shoal_peer_failures_total"), "failures of peers"),
             (rate("shoal_directory_failures_total"), "failures of super-nodes")],
-            "Failures of origins and members are mostly made good elsewhere: only errors reach "
-            "clients."),
+            "Only errors reach clients. After most failures of origins and members, another "
+            "source answers instead."),
         graph("Refused calls", "ops", [
             (rate("shoal_refused_requests_total", "kind"), "member: {{kind}}"),
             (rate("shoal_admin_refusals_total", "reason"), "control call: {{reason}}")],
@@ -151,7 +156,7 @@ OVERVIEW = ("shoal-overview", "Shoal: overview", "", [
         graph("Members", "short", [
             ("sum by (state) (max by (namespace, cluster, state) "
              f"(shoal_index_members{BY}))", "{{state}}")],
-            "That the super-nodes know.", stacked=True),
+            "Members that the super-nodes know.", stacked=True),
         graph("Versions", "short",
               [(f"count by (version) (shoal_member_info{BY})", "{{version}}")],
               "Members by version: two of them while an upgrade is under way.", stacked=True),
@@ -170,8 +175,8 @@ SITES_BOARD = ("shoal-sites", "Shoal: sites", "site", [
         graph("Request offload by site", "percentunit", [(
             f"bottomk({SITES}, {offloaded_requests('site', SITE)} "
             f"/ ({rate('shoal_site_requests_total', 'site', SITE)} > 0))", "{{site}}")],
-            "Share of the requests served without the origin: the ten lowest. Validations, "
-            "refusals and 5xx lower it.", top=1),
+            "Share of the requests served without the origin: the ten lowest. "
+            "Revalidations, refusals and 5xx lower it.", top=1),
         graph("Top reasons for not caching", "reqps",
               [(top(rate("shoal_uncached_responses_total", "site, reason", SITE)),
                 "{{site}}: {{reason}}")],
@@ -185,7 +190,7 @@ SITES_BOARD = ("shoal-sites", "Shoal: sites", "site", [
               "Body bytes to clients: the ten largest.", stacked=True),
         graph("Requests by site", "reqps",
               [(top(rate("shoal_site_requests_total", "site", SITE)), "{{site}}")],
-              "Of clients: the ten largest.", stacked=True),
+              "Client requests of the ten busiest sites.", stacked=True),
         graph("Requests to origins by site", "reqps",
               [(top(rate("shoal_site_origin_requests_total", "site", SITE)), "{{site}}")],
               "The ten largest.", stacked=True),
@@ -196,13 +201,13 @@ SITES_BOARD = ("shoal-sites", "Shoal: sites", "site", [
             "ShoalOriginFailing fires above 5 %.", top=1),
         graph("Requests by source", "reqps",
               [(rate("shoal_site_requests_total", "tier", SITE), "{{tier}}")],
-              "Choose one site above to see where its answers come from.", stacked=True),
+              "Choose one site above to see where its responses come from.", stacked=True),
         graph("Fills", "ops", [
             (rate("shoal_fills_total"), "started"),
             (rate("shoal_fills_resumed_total"), "resumed"),
             (rate("shoal_origin_not_modified_total"), "not modified")],
-            "Objects that are fetched from origins, of all sites; those taken over lost the node "
-            "that fetched them; not modified means that what was there is still good."),
+            "Fetches from the origins of all sites. Taken over: another node continued the fetch "
+            "of a lost node. Not modified: the stored copy was still valid."),
     ]),
     ("Statuses and stale responses", [
         graph("Responses to clients by status", "reqps",
@@ -243,12 +248,12 @@ NODES = ("shoal-nodes", "Shoal: nodes", "pod", [
               [(rate("shoal_edge_response_bytes_total", "pod", POD), "{{pod}}")],
               "Body bytes to clients, by node."),
         graph("Requests", "reqps", [(rate("shoal_edge_requests_total", "pod", POD), "{{pod}}")],
-              "Of clients, by node."),
+              "Client requests, by node."),
         graph("Time to first byte, p99", "s",
               [(quantile(0.99, "shoal_edge_first_byte_seconds", POD, "pod"), "{{pod}}")],
-              "One request in a hundred waits longer than this for its response head."),
+              "One request in a hundred waits longer than this for its response headers."),
         graph("Errors", "ops", [(rate("shoal_edge_errors_total", "pod", POD), "{{pod}}")],
-              "Answers of 500 and more that Shoal made itself."),
+              "5xx responses that Shoal generated itself."),
         graph("Client connections", "short",
               [(f"shoal_edge_connections{POD}", "{{pod}}")], "Open now.", stacked=True),
         graph("Delivered by zone", "binBps", [(
@@ -258,7 +263,7 @@ NODES = ("shoal-nodes", "Shoal: nodes", "pod", [
     ("Store", [
         graph("Store usage", "percentunit",
               [(f"shoal_store_bytes{POD} / shoal_store_budget_bytes{POD}", "{{pod}}")],
-              "A store that is in use is full. It is never above its budget."),
+              "A full store is normal for a cache. It must not exceed its budget."),
         graph("Memory cache", "bytes", [(f"shoal_store_memory_bytes{POD}", "{{pod}}")],
               "Bytes of hot chunks in memory."),
         graph("Objects", "short", [(f"shoal_store_objects{POD}", "{{pod}}")],
@@ -272,7 +277,7 @@ NODES = ("shoal-nodes", "Shoal: nodes", "pod", [
               "Degraded pins lack copies, and lost pins lack objects. `shoal pins` lists them."),
         graph("Evicted", "binBps",
               [(rate("shoal_store_evicted_bytes_total", "pod", POD), "{{pod}}")],
-              "Bytes that made room for others."),
+              "Bytes evicted to make room for new objects."),
         graph("Evictions and last copies spared", "ops", [
             (rate("shoal_store_evictions_total", "pod", POD), "{{pod}} evicted"),
             (rate("shoal_store_last_copies_spared_total", "pod", POD), "{{pod}} spared")],
@@ -290,34 +295,36 @@ NODES = ("shoal-nodes", "Shoal: nodes", "pod", [
               "Three points of the miss curve over time. The disk matters while the lines differ."),
         graph("Ghost hits", "ops",
               [(rate("shoal_store_ghost_hits_total", "pod", POD), "{{pod}}")],
-              "Lookups that missed, and would have hit with half as large a budget again."),
+              "Misses that a 50 % larger store.budget would have turned into hits."),
         graph("Drain backlog", "short",
               [(f"shoal_drain_objects_left{POD}", "{{pod}}")],
-              "Objects of a node that drains; it may be stopped at zero."),
+              "Objects that a draining node has yet to hand over. You can stop the node at zero."),
         graph("Repaired objects", "ops",
               [(rate("shoal_repair_objects_total", "pod", POD), "{{pod}}")],
-              "After a node was lost: objects that only this one had left, and that another took."),
+              "Objects whose last copy this node has sent to a peer after the loss of a node."),
         graph("Repair traffic", "binBps",
               [(rate("shoal_repair_bytes_total", "pod", POD), "{{pod}}")],
-              "Peers fetch them from this node, beside what clients ask for."),
+              "Bytes that peers fetch from this node to replace lost copies, in addition to "
+              "client traffic."),
         graph("Corrupt chunks", "ops",
               [(rate("shoal_store_corrupt_chunks_total", "pod", POD), "{{pod}}")],
-              "Chunks that the disk gave back wrong. None is served; more than zero is a failing "
-              "disk."),
+              "Chunks read from disk that did not match their hash. They are never served. Any "
+              "value above zero indicates a failing disk."),
         graph("Disk writable", "bool", [(f"shoal_store_writable{POD}", "{{pod}}")],
-              "Without that nothing is stored, and responses pass through."),
+              "While its disk refuses writes, a node stores nothing and passes responses through."),
         graph("Dropped access log lines", "ops",
               [(rate("shoal_edge_access_lines_lost_total", "pod", POD), "{{pod}}")],
-              "Where an access log is written and its disk is too slow."),
+              "Lines are dropped if the disk of the access log is too slow."),
     ]),
     ("Session and process", [
         graph("Session", "bool", [(f"shoal_session_up{POD}", "{{pod}}"),
                                   (f"shoal_knows_all_purges{POD}", "{{pod}} knows all purges")],
               "A node that may have missed a purge revalidates with the origins."),
         graph("Fence position", "short", [(f"shoal_fence_position{POD}", "{{pod}}")],
-              "The newest purge that a node has applied: all lie together."),
+              "The log position of the newest purge that each node has applied. All nodes should "
+              "show the same value."),
         graph("Active purge fences", "short", [(f"shoal_fences{POD}", "{{pod}}")],
-              "Those that still concern what is stored."),
+              "Purges whose objects may still be in the store. Those objects are not served."),
         graph("CPU", "percentunit",
               [(f"rate(process_cpu_seconds_total{POD}[$__rate_interval])", "{{pod}}")],
               "100 % is one core."),
@@ -334,7 +341,7 @@ NODES = ("shoal-nodes", "Shoal: nodes", "pod", [
         graph("Session starts and mode changes", "ops", [
             (rate("shoal_sessions_begun_total", "pod", POD), "{{pod}} session"),
             (rate("shoal_mode_changes_total", "pod", POD), "{{pod}} mode")],
-              "Many of either: a node loses the super-nodes again and again."),
+              "High values mean that a node keeps losing its connection to the super-nodes."),
     ]),
 ])
 
@@ -359,19 +366,20 @@ SUPER = ("shoal-super-nodes", "Shoal: super-node tier", "pod", [
         graph("Leader", "short", [(f"shoal_index_leader{POD}", "{{pod}}")],
               "Each cluster has one leader; gaps are elections.", stacked=True),
         graph("Term", "short", [(f"shoal_index_term{POD}", "{{pod}}")],
-              "Grows by one and more with each election."),
+              "Grows by at least one with each election."),
         graph("Applied position", "short", [(f"shoal_index_applied_position{POD}", "{{pod}}")],
-              "All lines lie together where all super-nodes keep up."),
+              "The lines coincide while all super-nodes keep up with the log."),
         graph("Replication lag", "short", [(
             f"max by (namespace, cluster) (shoal_index_applied_position{BY}) "
             "- on (namespace, cluster) group_right () "
             f"(shoal_index_applied_position{POD} > 0)", "{{pod}}")],
-            "Positions that a super-node has still to apply."),
+            "Log entries that a super-node has not applied yet."),
         graph("Leader changes", "short", [
             (f"increase(shoal_index_leader_changes_total{POD}[$__rate_interval])", "{{pod}} seen"),
             (f"increase(shoal_index_lost_leaders_total{POD}[$__rate_interval])",
              "{{pod}} process ended")],
-              "Seen: by each super-node. Process ended: the leader before did not hand over."),
+              "Seen: the changes that each super-node has observed. Process ended: the previous "
+              "leader stopped without handing over."),
         graph("Desired and current voters", "short", [
             (f"max(shoal_selection_wanted{BY})", "desired"),
             (f"max(shoal_selection_voters{BY})", "current"),
@@ -393,7 +401,7 @@ SUPER = ("shoal-super-nodes", "Shoal: super-node tier", "pod", [
         graph("Apply latency", "s", [
             (quantile(0.99, "shoal_index_apply_pause_seconds", POD, "pod"), "{{pod}} p99"),
             (f"shoal_index_apply_pause_max_seconds{POD}", "{{pod}} max")],
-              "How long a group of entries takes to be applied; the next one waits so long."),
+              "Time to apply one group of log entries. The next group waits meanwhile."),
         graph("Indexed objects", "short", [(f"shoal_index_heads{POD}", "{{pod}}")],
               "Objects that the index knows."),
         graph("Leases", "short", [
@@ -423,43 +431,47 @@ SWARM = ("shoal-swarm", "Shoal: swarm", "pod", [
               "Chunks that were verified.", stacked=True),
         graph("Sent to peers", "binBps",
               [(rate("shoal_peer_bytes_total", "pod", POD, 'direction="out"'), "{{pod}}")],
-              "A node that sends much more than the others has what all want.", stacked=True),
+              "A node that sends much more than the others holds the most popular objects.",
+              stacked=True),
         graph("Streams to peers", "short", [(f"shoal_peer_uploads{POD}", "{{pod}}")],
               "Open now."),
         graph("Upload queue", "short",
               [(f"shoal_peer_waiting_chunks{POD}", "{{pod}}")],
-              "A node sends eight at a time. Many that wait at one node: it has what all want, or "
-              "its link is saturated."),
+              "Requests for chunks that wait at each node. A long queue means that the node "
+              "holds popular objects, or that its link is saturated."),
         graph("Received by zone", "binBps", [
             (rate("shoal_peer_zone_bytes_total", "zone", POD), "{{zone}}")],
-            "From peers in the node's own zone and from others. Between zones bytes are slow, and "
-            "often have a price.", stacked=True),
+            "Bytes from peers in the node's own zone, and from other zones. "
+            "Traffic between zones is slower, and often billed.", stacked=True),
         graph("Peer bytes per origin byte", "short", [(
             f"{rate('shoal_peer_bytes_total', label=RECEIVED)} / "
             f"({rate('shoal_origin_bytes_total')} > 0)", "ratio")],
-            "How often a byte is handed on after it was fetched once."),
+            "Bytes sent between nodes per byte fetched from the origins."),
         graph("Failures, hedges and bad chunks", "ops", [
             (rate("shoal_peer_failures_total", "pod", POD), "{{pod}} failed"),
             (rate("shoal_peer_hedges_total", "pod", POD), "{{pod}} hedged"),
             (rate("shoal_peer_bad_chunks_total", "pod", POD), "{{pod}} bad")],
-              "Failed requests go to another peer, and so do hedges, while the first is slow. Bad "
-              "chunks did not match their hash, and were not used."),
+              "A failed request is repeated at another peer. A hedge is a second request while "
+              "the first is slow. Bad chunks did not match their hash, and were not used."),
         graph("Bad chunks by zone", "ops", [(
             by_zone(f"rate(shoal_peer_bad_chunks_total{POD}[$__rate_interval])"), "{{zone}}")],
               "By the zone of the node that received them."),
         graph("Chunks by transport", "ops",
               [(rate("shoal_peer_chunks_total", "way", POD), "{{way}}")],
-              "Lanes are faster; gRPC is what is left where a peer has none.", stacked=True),
+              "Lanes are the faster transport. Nodes fall back to gRPC if a peer "
+              "offers no lane.", stacked=True),
         graph("Copies received", "ops",
               [(rate("shoal_peer_copies_taken_total", "pod", POD), "{{pod}}")],
-              "At another node's request: second copies, and those of nodes that drain."),
+              "Copies stored at another node's request: second copies, and the objects of "
+              "draining nodes."),
     ]),
 ])
 
 OPERATOR = ("shoal-operator", "Shoal: operator", None, [
     ("Activity", [
         stat("Leaders", "short", "sum(shoal_operator_leading)",
-             "Operators that act: one.", [(1, "green"), (2, "red")], low="red"),
+             "The number of active operators, which "
+             "should be one.", [(1, "green"), (2, "red")], low="red"),
         stat("CRDs installed", "bool", "min(shoal_operator_definitions_present)",
              "Whether the API server has all of Shoal's CRDs.", [(1, "green")], low="red"),
         stat("Waiting steps", "short", "sum(shoal_operator_waiting_steps)",
@@ -471,7 +483,8 @@ OPERATOR = ("shoal-operator", "Shoal: operator", None, [
              "Images in use that pinImages could not pin."),
         graph("Completed steps", "ops", [
             ("sum by (step) (rate(shoal_operator_steps_total[$__rate_interval]))", "{{step}}")],
-              "Pods made, members taken in, nodes drained: what changes clusters."),
+              "Changes that the operator has made, such as created pods, added members and "
+              "drained nodes."),
         graph("Waiting steps by gate", "short", [
             ("sum by (kind, gate) (shoal_operator_waiting_steps)", "{{kind}} {{gate}}")],
             "The object's status.plan says what was found at each gate.",
@@ -489,7 +502,7 @@ OPERATOR = ("shoal-operator", "Shoal: operator", None, [
               "Failed reconciles, which are retried, and unreadable objects."),
         graph("Writes to the API server", "ops", [
             ("sum(rate(shoal_operator_writes_total[$__rate_interval]))", "writes")],
-            "A cluster that is as wanted causes none."),
+            "A cluster that matches its spec causes no writes."),
         graph("Longest running reconcile", "s", [
             ("max by (kind) ((time() - shoal_operator_reconcile_started_timestamp_seconds) "
              "* (shoal_operator_reconcile_started_timestamp_seconds > bool 0))", "{{kind}}")],

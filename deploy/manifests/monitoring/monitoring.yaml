@@ -264,7 +264,7 @@ spec:
         severity: warning
     - alert: ShoalMemberLost
       annotations:
-        description: '{{ $value }} are down, and were not stopped in order.'
+        description: '{{ $value }} are down without a graceful stop.'
         summary: '{{ $labels.cluster }} has lost members'
       expr: max by (namespace, cluster) (shoal_index_members{state="down"}) > 0
       for: 5m
@@ -348,8 +348,8 @@ spec:
         severity: info
     - alert: ShoalStoreTooSmall
       annotations:
-        description: '{{ $value | humanizePercentage }} of it, if they were half as
-          large again.'
+        description: '{{ $value | humanizePercentage }} of it, if the stores were 50
+          % larger.'
         summary: Larger stores would save much of the origins' traffic of {{ $labels.cluster
           }}
       expr: |
@@ -663,7 +663,7 @@ data:
        "id": 3,
        "type": "timeseries",
        "title": "Requests",
-       "description": "Of clients, by node.",
+       "description": "Client requests, by node.",
        "fieldConfig": {
         "defaults": {
          "unit": "reqps",
@@ -715,7 +715,7 @@ data:
        "id": 4,
        "type": "timeseries",
        "title": "Time to first byte, p99",
-       "description": "One request in a hundred waits longer than this for its response head.",
+       "description": "One request in a hundred waits longer than this for its response headers.",
        "fieldConfig": {
         "defaults": {
          "unit": "s",
@@ -767,7 +767,7 @@ data:
        "id": 5,
        "type": "timeseries",
        "title": "Errors",
-       "description": "Answers of 500 and more that Shoal made itself.",
+       "description": "5xx responses that Shoal generated itself.",
        "fieldConfig": {
         "defaults": {
          "unit": "ops",
@@ -936,7 +936,7 @@ data:
        "id": 9,
        "type": "timeseries",
        "title": "Store usage",
-       "description": "A store that is in use is full. It is never above its budget.",
+       "description": "A full store is normal for a cache. It must not exceed its budget.",
        "fieldConfig": {
         "defaults": {
          "unit": "percentunit",
@@ -1196,7 +1196,7 @@ data:
        "id": 14,
        "type": "timeseries",
        "title": "Evicted",
-       "description": "Bytes that made room for others.",
+       "description": "Bytes evicted to make room for new objects.",
        "fieldConfig": {
         "defaults": {
          "unit": "binBps",
@@ -1599,7 +1599,7 @@ data:
        "id": 19,
        "type": "timeseries",
        "title": "Ghost hits",
-       "description": "Lookups that missed, and would have hit with half as large a budget again.",
+       "description": "Misses that a 50 % larger store.budget would have turned into hits.",
        "fieldConfig": {
         "defaults": {
          "unit": "ops",
@@ -1651,7 +1651,7 @@ data:
        "id": 20,
        "type": "timeseries",
        "title": "Drain backlog",
-       "description": "Objects of a node that drains; it may be stopped at zero.",
+       "description": "Objects that a draining node has yet to hand over. You can stop the node at zero.",
        "fieldConfig": {
         "defaults": {
          "unit": "short",
@@ -1703,7 +1703,7 @@ data:
        "id": 21,
        "type": "timeseries",
        "title": "Repaired objects",
-       "description": "After a node was lost: objects that only this one had left, and that another took.",
+       "description": "Objects whose last copy this node has sent to a peer after the loss of a node.",
        "fieldConfig": {
         "defaults": {
          "unit": "ops",
@@ -1755,7 +1755,7 @@ data:
        "id": 22,
        "type": "timeseries",
        "title": "Repair traffic",
-       "description": "Peers fetch them from this node, beside what clients ask for.",
+       "description": "Bytes that peers fetch from this node to replace lost copies, in addition to client traffic.",
        "fieldConfig": {
         "defaults": {
          "unit": "binBps",
@@ -1807,7 +1807,7 @@ data:
        "id": 23,
        "type": "timeseries",
        "title": "Corrupt chunks",
-       "description": "Chunks that the disk gave back wrong. None is served; more than zero is a failing disk.",
+       "description": "Chunks read from disk that did not match their hash. They are never served. Any value above zero indicates a failing disk.",
        "fieldConfig": {
         "defaults": {
          "unit": "ops",
@@ -1859,7 +1859,7 @@ data:
        "id": 24,
        "type": "timeseries",
        "title": "Disk writable",
-       "description": "Without that nothing is stored, and responses pass through.",
+       "description": "While its disk refuses writes, a node stores nothing and passes responses through.",
        "fieldConfig": {
         "defaults": {
          "unit": "bool",
@@ -1911,7 +1911,7 @@ data:
        "id": 25,
        "type": "timeseries",
        "title": "Dropped access log lines",
-       "description": "Where an access log is written and its disk is too slow.",
+       "description": "Lines are dropped if the disk of the access log is too slow.",
        "fieldConfig": {
         "defaults": {
          "unit": "ops",
@@ -2037,7 +2037,7 @@ data:
        "id": 28,
        "type": "timeseries",
        "title": "Fence position",
-       "description": "The newest purge that a node has applied: all lie together.",
+       "description": "The log position of the newest purge that each node has applied. All nodes should show the same value.",
        "fieldConfig": {
         "defaults": {
          "unit": "short",
@@ -2089,7 +2089,7 @@ data:
        "id": 29,
        "type": "timeseries",
        "title": "Active purge fences",
-       "description": "Those that still concern what is stored.",
+       "description": "Purges whose objects may still be in the store. Those objects are not served.",
        "fieldConfig": {
         "defaults": {
          "unit": "short",
@@ -2401,7 +2401,7 @@ data:
        "id": 35,
        "type": "timeseries",
        "title": "Session starts and mode changes",
-       "description": "Many of either: a node loses the super-nodes again and again.",
+       "description": "High values mean that a node keeps losing its connection to the super-nodes.",
        "fieldConfig": {
         "defaults": {
          "unit": "ops",
@@ -2549,7 +2549,7 @@ data:
        "id": 2,
        "type": "stat",
        "title": "Leaders",
-       "description": "Operators that act: one.",
+       "description": "The number of active operators, which should be one.",
        "fieldConfig": {
         "defaults": {
          "unit": "short",
@@ -2886,7 +2886,7 @@ data:
        "id": 7,
        "type": "timeseries",
        "title": "Completed steps",
-       "description": "Pods made, members taken in, nodes drained: what changes clusters.",
+       "description": "Changes that the operator has made, such as created pods, added members and drained nodes.",
        "fieldConfig": {
         "defaults": {
          "unit": "ops",
@@ -3116,7 +3116,7 @@ data:
        "id": 12,
        "type": "timeseries",
        "title": "Writes to the API server",
-       "description": "A cluster that is as wanted causes none.",
+       "description": "A cluster that matches its spec causes no writes.",
        "fieldConfig": {
         "defaults": {
          "unit": "ops",
@@ -3818,7 +3818,7 @@ data:
        "id": 7,
        "type": "stat",
        "title": "Nodes in pure mode",
-       "description": "Nodes that reach no super-node.",
+       "description": "Nodes that reach no quorum of super-nodes.",
        "links": [
         {
          "title": "More on super-nodes",
@@ -3962,7 +3962,7 @@ data:
        "id": 9,
        "type": "stat",
        "title": "Fullest disk",
-       "description": "Of all members' data.",
+       "description": "The fullest of the disks that hold the members' data directories.",
        "links": [
         {
          "title": "More on nodes",
@@ -4206,7 +4206,7 @@ data:
        "id": 13,
        "type": "stat",
        "title": "Offload, requests",
-       "description": "Share of the requests served without the origin. Validations, refusals and 5xx lower it.",
+       "description": "Share of the requests served without the origin. Revalidations, refusals and 5xx lower it.",
        "links": [
         {
          "title": "More on sites",
@@ -4350,7 +4350,7 @@ data:
        "id": 15,
        "type": "stat",
        "title": "Potential savings with 50 % more disk",
-       "description": "Bytes of lookups that would have hit with half as large a budget again.",
+       "description": "Bytes of the misses that a 50 % larger store.budget would have turned into hits.",
        "fieldConfig": {
         "defaults": {
          "unit": "binBps",
@@ -4428,7 +4428,7 @@ data:
        "id": 17,
        "type": "stat",
        "title": "Time to first byte, p50",
-       "description": "Half of the requests wait no longer for their response head.",
+       "description": "Half of the requests get their response headers within this time.",
        "links": [
         {
          "title": "More on nodes",
@@ -4586,7 +4586,7 @@ data:
        "id": 19,
        "type": "stat",
        "title": "Requests",
-       "description": "Of clients.",
+       "description": "Client requests.",
        "fieldConfig": {
         "defaults": {
          "unit": "reqps",
@@ -4833,7 +4833,7 @@ data:
        "id": 24,
        "type": "timeseries",
        "title": "Offload over time",
-       "description": "It falls when new objects are asked for, and stays low when stores are too small.",
+       "description": "Offload falls when clients request new objects, and stays low if the stores are too small.",
        "fieldConfig": {
         "defaults": {
          "unit": "percentunit",
@@ -4969,7 +4969,7 @@ data:
        "id": 27,
        "type": "timeseries",
        "title": "Time to first byte",
-       "description": "From a request's arrival to its response head.",
+       "description": "From a request's arrival to its response headers.",
        "fieldConfig": {
         "defaults": {
          "unit": "s",
@@ -5104,7 +5104,7 @@ data:
        "id": 30,
        "type": "timeseries",
        "title": "Errors and failures",
-       "description": "Failures of origins and members are mostly made good elsewhere: only errors reach clients.",
+       "description": "Only errors reach clients. After most failures of origins and members, another source answers instead.",
        "fieldConfig": {
         "defaults": {
          "unit": "ops",
@@ -5262,7 +5262,7 @@ data:
        "id": 32,
        "type": "timeseries",
        "title": "Members",
-       "description": "That the super-nodes know.",
+       "description": "Members that the super-nodes know.",
        "fieldConfig": {
         "defaults": {
          "unit": "short",
@@ -5560,7 +5560,7 @@ data:
        "id": 3,
        "type": "timeseries",
        "title": "Request offload by site",
-       "description": "Share of the requests served without the origin: the ten lowest. Validations, refusals and 5xx lower it.",
+       "description": "Share of the requests served without the origin: the ten lowest. Revalidations, refusals and 5xx lower it.",
        "fieldConfig": {
         "defaults": {
          "unit": "percentunit",
@@ -5769,7 +5769,7 @@ data:
        "id": 7,
        "type": "timeseries",
        "title": "Requests by site",
-       "description": "Of clients: the ten largest.",
+       "description": "Client requests of the ten busiest sites.",
        "fieldConfig": {
         "defaults": {
          "unit": "reqps",
@@ -5926,7 +5926,7 @@ data:
        "id": 10,
        "type": "timeseries",
        "title": "Requests by source",
-       "description": "Choose one site above to see where its answers come from.",
+       "description": "Choose one site above to see where its responses come from.",
        "fieldConfig": {
         "defaults": {
          "unit": "reqps",
@@ -5978,7 +5978,7 @@ data:
        "id": 11,
        "type": "timeseries",
        "title": "Fills",
-       "description": "Objects that are fetched from origins, of all sites; those taken over lost the node that fetched them; not modified means that what was there is still good.",
+       "description": "Fetches from the origins of all sites. Taken over: another node continued the fetch of a lost node. Not modified: the stored copy was still valid.",
        "fieldConfig": {
         "defaults": {
          "unit": "ops",
@@ -6951,7 +6951,7 @@ data:
        "id": 8,
        "type": "timeseries",
        "title": "Term",
-       "description": "Grows by one and more with each election.",
+       "description": "Grows by at least one with each election.",
        "fieldConfig": {
         "defaults": {
          "unit": "short",
@@ -7003,7 +7003,7 @@ data:
        "id": 9,
        "type": "timeseries",
        "title": "Applied position",
-       "description": "All lines lie together where all super-nodes keep up.",
+       "description": "The lines coincide while all super-nodes keep up with the log.",
        "fieldConfig": {
         "defaults": {
          "unit": "short",
@@ -7055,7 +7055,7 @@ data:
        "id": 10,
        "type": "timeseries",
        "title": "Replication lag",
-       "description": "Positions that a super-node has still to apply.",
+       "description": "Log entries that a super-node has not applied yet.",
        "fieldConfig": {
         "defaults": {
          "unit": "short",
@@ -7107,7 +7107,7 @@ data:
        "id": 11,
        "type": "timeseries",
        "title": "Leader changes",
-       "description": "Seen: by each super-node. Process ended: the leader before did not hand over.",
+       "description": "Seen: the changes that each super-node has observed. Process ended: the previous leader stopped without handing over.",
        "fieldConfig": {
         "defaults": {
          "unit": "short",
@@ -7407,7 +7407,7 @@ data:
        "id": 17,
        "type": "timeseries",
        "title": "Apply latency",
-       "description": "How long a group of entries takes to be applied; the next one waits so long.",
+       "description": "Time to apply one group of log entries. The next group waits meanwhile.",
        "fieldConfig": {
         "defaults": {
          "unit": "s",
@@ -8018,7 +8018,7 @@ data:
        "id": 3,
        "type": "timeseries",
        "title": "Sent to peers",
-       "description": "A node that sends much more than the others has what all want.",
+       "description": "A node that sends much more than the others holds the most popular objects.",
        "fieldConfig": {
         "defaults": {
          "unit": "binBps",
@@ -8122,7 +8122,7 @@ data:
        "id": 5,
        "type": "timeseries",
        "title": "Upload queue",
-       "description": "A node sends eight at a time. Many that wait at one node: it has what all want, or its link is saturated.",
+       "description": "Requests for chunks that wait at each node. A long queue means that the node holds popular objects, or that its link is saturated.",
        "fieldConfig": {
         "defaults": {
          "unit": "short",
@@ -8174,7 +8174,7 @@ data:
        "id": 6,
        "type": "timeseries",
        "title": "Received by zone",
-       "description": "From peers in the node's own zone and from others. Between zones bytes are slow, and often have a price.",
+       "description": "Bytes from peers in the node's own zone, and from other zones. Traffic between zones is slower, and often billed.",
        "fieldConfig": {
         "defaults": {
          "unit": "binBps",
@@ -8226,7 +8226,7 @@ data:
        "id": 7,
        "type": "timeseries",
        "title": "Peer bytes per origin byte",
-       "description": "How often a byte is handed on after it was fetched once.",
+       "description": "Bytes sent between nodes per byte fetched from the origins.",
        "fieldConfig": {
         "defaults": {
          "unit": "short",
@@ -8278,7 +8278,7 @@ data:
        "id": 8,
        "type": "timeseries",
        "title": "Failures, hedges and bad chunks",
-       "description": "Failed requests go to another peer, and so do hedges, while the first is slow. Bad chunks did not match their hash, and were not used.",
+       "description": "A failed request is repeated at another peer. A hedge is a second request while the first is slow. Bad chunks did not match their hash, and were not used.",
        "fieldConfig": {
         "defaults": {
          "unit": "ops",
@@ -8400,7 +8400,7 @@ data:
        "id": 10,
        "type": "timeseries",
        "title": "Chunks by transport",
-       "description": "Lanes are faster; gRPC is what is left where a peer has none.",
+       "description": "Lanes are the faster transport. Nodes fall back to gRPC if a peer offers no lane.",
        "fieldConfig": {
         "defaults": {
          "unit": "ops",
@@ -8452,7 +8452,7 @@ data:
        "id": 11,
        "type": "timeseries",
        "title": "Copies received",
-       "description": "At another node's request: second copies, and those of nodes that drain.",
+       "description": "Copies stored at another node's request: second copies, and the objects of draining nodes.",
        "fieldConfig": {
         "defaults": {
          "unit": "ops",
