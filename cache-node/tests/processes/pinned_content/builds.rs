@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 
 use super::models::{ANN, start_hub};
 use super::{
-    CHANGED, COMMIT, DEADLINE, IS_PRIVATE, LACKS_TOKENS, PinnedUpstream, TAG, WORKS,
-    answer_as_registry, start_registry,
+    CHANGED, COMMIT, DEADLINE, GUEST, IS_PRIVATE, LACKS_TOKENS, PinnedUpstream, TAG, WORKS,
+    answer_as_registry, describe_image, sha256, start_registry,
 };
 use crate::common::{
     Cluster, ScriptedRegistry, contains_bytes, reserve_cluster, share_cluster, until,
@@ -256,6 +256,32 @@ fn clients_need_no_token_while_the_token_server_fails() {
         registry.wait_for(0, "GET", TAG, &[], status);
         assert_eq!(registry.read_status("/v2/team/app/manifests/1"), 401);
     }
+}
+
+#[test]
+fn a_pin_has_a_warning_while_the_nodes_own_token_still_works() {
+    let cluster = reserve_cluster(2);
+    let site = json!({ "preset": "registry", "follow": [], "registries": [] });
+    let registry = PinnedUpstream::start(&cluster, site, |request, state| {
+        if state == IS_PRIVATE && request.target.starts_with("/token") {
+            return (401, String::new(), Vec::new());
+        }
+        let server = ScriptedRegistry { token_lifetime_s: 3_600, ..ScriptedRegistry::default() };
+        server.intercept(request, true).unwrap_or_else(|| answer_as_registry(request, WORKS, b"a"))
+    });
+    // `shoal pins` probes a digest at once, whereas a tag waits for the next round.
+    let name = registry.name_image(&format!("open/app@sha256:{}", sha256(&describe_image(b"a"))));
+    let pin = registry.pin(&cluster, json!({ "name": name }));
+    let read_warning = || cluster.call("node-0", "GET", &pin, &Value::Null)["warning"].to_string();
+    let list_pins = || cluster.control("node-0", &["pins"]).output;
+    list_pins();
+    assert_eq!(read_warning(), "null");
+    registry.set(IS_PRIVATE);
+    until("the pin has a warning", DEADLINE, || list_pins().contains("warning").then_some(()));
+    assert!(read_warning().contains("refuses clients without credentials"));
+    registry.wait_for(0, "GET", TAG, GUEST, 200);
+    registry.set(WORKS);
+    until("the warning ends", DEADLINE, || (!list_pins().contains("warning")).then_some(()));
 }
 
 #[test]

@@ -258,10 +258,15 @@ impl NodeClient {
         collect_document(fetched.map_err(|error| error.to_string())?, bytes_max).await
     }
 
-    /// Whether the origin answers a guest with `401` or `403`; `None` if it fails. Nothing is recorded.
+    /// Whether the origin answers a new guest with `401` or `403`; `None` if it fails. Nothing is recorded.
     pub async fn refuses_guests(&self, url: &ResolvedUrl) -> Option<bool> {
         let request = self.describe_named(url);
-        let guest = request.for_guest(&request.target).with_base(|base| base.is_as_guest = true);
+        let guest = request.for_guest(&request.target).with_base(|base| {
+            base.is_as_guest = true;
+            // A registry honours its tokens until they expire, also after its token server has begun
+            // to refuse guests.
+            Arc::make_mut(&mut base.site).credentials.needs_new_token = true;
+        });
         match self.fetcher.inner.probe_as_guest(&guest).boxed().await {
             GuestResult::Unavailable(_) => None,
             result => Some(result.is_denied()),

@@ -4,7 +4,8 @@
 //! Invariants: requests that arrive together share one request for a token; the password goes only
 //! to the registry itself and to hosts that the site lists, and only if the secret's owner allows
 //! them; a token may only pull one repository; a refusal is remembered for a moment, so that a wrong
-//! password is not tried for every request.
+//! password is not tried for every request. A probe that needs a new token has an entry of its own, so
+//! its refusal does not take the token from other requests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,6 +31,8 @@ const TOKEN_WAIT: Duration = Duration::from_secs(10);
 const LIFETIME_S: u64 = 60;
 /// Longest time for which a token is used, in seconds.
 const LIFETIME_S_MAX: u64 = 3_600;
+/// The same for a probe that needs a new token: enough for its own requests.
+const NEW_LIFETIME_S_MAX: u64 = 1;
 /// Time for which a refusal is remembered, in milliseconds.
 const REFUSED_MS: u64 = 5_000;
 /// A temporary failure is remembered for as long as the attempt took, between this time and
@@ -41,8 +44,8 @@ const TOKENS_MAX: usize = 4_096;
 /// The path segments that follow a repository's name in registry URLs.
 const MARKERS: [&str; 4] = ["blobs", "manifests", "referrers", "tags"];
 
-/// Site, origin and repository.
-type TokenKey = (String, String, String);
+/// Site, origin, repository, and whether the token must be new.
+type TokenKey = (String, String, String, bool);
 type TokenSlot = Arc<tokio::sync::Mutex<Option<RegistryToken>>>;
 
 /// The tokens of all sites.
@@ -102,7 +105,8 @@ impl RegistryToken {
 impl RegistryTokens {
     fn entry(&self, to: Destination<'_>, target: &str, is_new: bool) -> Option<TokenSlot> {
         let repository = repository(target);
-        let key = (to.site.name().to_owned(), to.origin.to_string(), repository);
+        let needs_new_token = to.site.credentials.needs_new_token;
+        let key = (to.site.name().to_owned(), to.origin.to_string(), repository, needs_new_token);
         let mut entries = self.0.lock();
         if is_new && entries.get(&key).is_none() {
             entries.insert(key.clone(), TokenSlot::default());
@@ -158,9 +162,11 @@ impl OriginClient {
         };
         let now_ms = clock::unix_ms();
         let is_unavailable = result.as_ref().is_err_and(|error| error.is_temporary);
+        let lifetime_s_max =
+            if to.site.credentials.needs_new_token { NEW_LIFETIME_S_MAX } else { LIFETIME_S_MAX };
         let (value, renew_ms, expires_ms) = match result {
             Ok((value, lifetime_s)) => {
-                let lifetime_ms = lifetime_s.min(LIFETIME_S_MAX) * 1_000;
+                let lifetime_ms = lifetime_s.min(lifetime_s_max) * 1_000;
                 (Some(value), now_ms + lifetime_ms / 4 * 3, now_ms + lifetime_ms)
             }
             Err(TokenError { reason, .. }) => {

@@ -129,6 +129,8 @@ pub struct Credentials {
     paths: AllowedPaths,
     /// These credentials only test whether content is public, so a refusal is not an error.
     pub is_guest: bool,
+    /// These credentials stand for a client that has no token yet, so earlier tokens are not used.
+    pub needs_new_token: bool,
     /// The caller of a control call gives the password.
     has_caller_password: bool,
     /// Clients need no permission of their own.
