@@ -42,6 +42,11 @@ pub(super) trait Upstream: Sync {
         None
     }
 
+    /// Whether all clients encode this target alike, so that purges need no other spelling.
+    fn has_one_spelling(&self, _site: &Site, _target: &str) -> bool {
+        false
+    }
+
     /// Adds what is specific to this kind to the policy of a request.
     fn refine(&self, _site: &Site, _target: &str, _policy: &mut RequestPolicy) {}
 

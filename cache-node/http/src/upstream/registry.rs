@@ -57,6 +57,11 @@ impl Upstream for Registry {
         Reference::parse(target)?.digest()
     }
 
+    /// All clients write the colon of a digest alike.
+    fn has_one_spelling(&self, site: &Site, target: &str) -> bool {
+        site.digests && target.starts_with("/v2/")
+    }
+
     fn refine(&self, site: &Site, target: &str, policy: &mut RequestPolicy) {
         let Some(Reference { repository, kind, name }) = Reference::parse(target) else {
             return web::Web.refine(site, target, policy);

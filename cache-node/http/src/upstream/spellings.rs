@@ -16,6 +16,7 @@ use percent_encoding::percent_encode_byte;
 use super::kind::Upstream;
 use super::packages::ScopedPackage;
 use super::s3::{self, ObjectStore};
+use super::select;
 use crate::site::{MatchedRule, Site};
 use crate::uri::target;
 
@@ -39,10 +40,7 @@ pub(crate) fn list_all(site: &Site, target: &str) -> Vec<String> {
     let normal = target::normalize(target);
     let others = match ScopedPackage::parse(site, &normal) {
         Some(package) => vec![package.spell("/"), package.spell("%2F")],
-        // All clients write the colon of a digest alike.
-        None if site.digests && normal.starts_with("/v2/") && !ObjectStore.serves(site) => {
-            Vec::new()
-        }
+        None if select(site).has_one_spelling(site, &normal) => Vec::new(),
         None => {
             let keys = respell_path(&normal, list_possible_encodings);
             let all = keys.iter().map(String::as_str).chain([&*normal]);
