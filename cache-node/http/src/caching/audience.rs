@@ -11,7 +11,7 @@ use http::{HeaderMap, HeaderName, StatusCode};
 use shoal_proto::ObjectHead;
 
 use super::directives::ResponseDirectives;
-use super::freshness::freshness;
+use super::freshness::{ExchangeTimes, freshness};
 use super::response_facts::{NotStorable, ResponseFacts};
 use super::serve::is_ever_fresh;
 use super::vary::LOGIN_HEADERS;
@@ -183,13 +183,34 @@ pub fn decide_audience(
     }
 }
 
-/// Whether a stored error has only the lifetime of `ttl.min_s`, and the client has credentials, unlike
-/// the guest who received the error. The error's `Vary` cannot list every header that carries a login.
-pub fn is_error_for_guests(site: &Site, stored: &ObjectHead, request: &HeaderMap) -> bool {
+/// Whether a client's credentials may get more from the origin than the guest who received a stored
+/// response. The client then gets that response only in an outage.
+pub fn is_only_for_guests(site: &Site, stored: &ObjectHead, request: &HeaderMap) -> bool {
+    if site.credentials.is_open_to_all() {
+        // The site's secret replaces all other credentials.
+        return request.contains_key(AUTHORIZATION)
+            && !site.request_headers.changes(&AUTHORIZATION)
+            && may_depend_on_account(site, stored);
+    }
+    // An error with only the lifetime of `ttl.min_s`. Its `Vary` cannot list every header with a login.
     stored.status >= StatusCode::BAD_REQUEST.as_u16()
         && stored.headers.iter().any(|it| it.name == "vary" && it.value == LOGIN_HEADERS)
-        && !site.credentials.is_open_to_all()
         && !ClientCredentials::find(site, request).is_empty()
+}
+
+/// Whether another account than the site's may get another response: an index may list more versions, and
+/// a missing package may exist. That is assumed for errors and forced responses to which the origin gave
+/// no lifetime. The files that a path rule declares public are the same for all accounts.
+fn may_depend_on_account(site: &Site, stored: &ObjectHead) -> bool {
+    let is_error = stored.status >= StatusCode::BAD_REQUEST.as_u16();
+    if !is_error && (site.rules.forced_ttl_s.is_none() || site.has_public_paths()) {
+        return false;
+    }
+    let headers = hop::from_stored(&stored.headers);
+    let rules = CachingRules { default_ttl_s: None, forced_ttl_s: None, ..site.rules.clone() };
+    let times = ExchangeTimes { request_ms: 0, response_ms: 0 };
+    ResponseDirectives::stated(&headers, &rules).forbids_sharing()
+        || !is_ever_fresh(&freshness(&headers, times, &rules))
 }
 
 /// The headers of a `304` that may update a shared response. If the `304` answers a request with

@@ -15,7 +15,7 @@ use super::parts;
 use crate::hash::add_part;
 use crate::message::hop::HeaderLookup;
 use crate::message::resume::ResponseHead;
-use crate::site::{MatchedRule, Site};
+use crate::site::Site;
 
 /// A longer response is a download, which must be the same for a guest.
 const PAGE_BYTES_MAX: u64 = 1024 * 1024;
@@ -111,10 +111,7 @@ impl FillNote {
 /// Whether even a first request may go as a guest: a path rule with a forced lifetime declares its paths
 /// public. That says nothing about a query, which may be a token that works only once.
 pub fn is_declared_public(site: &Site, target: &str, credentials: &ClientCredentials) -> bool {
-    site.rules.forced_ttl_s > Some(0)
-        && matches!(site.rule, MatchedRule::Pattern(_))
-        && !target.contains('?')
-        && !has_login_header(site, credentials)
+    site.has_public_paths() && !target.contains('?') && !has_login_header(site, credentials)
 }
 
 fn has_login_header(site: &Site, credentials: &ClientCredentials) -> bool {

@@ -136,6 +136,11 @@ impl Site {
         format!("{}#{}", self.name(), self.own_tunnels.as_deref().unwrap_or_default())
     }
 
+    /// Whether this variant is that of a path rule with a forced lifetime, which declares its paths public.
+    pub(crate) fn has_public_paths(&self) -> bool {
+        self.rules.forced_ttl_s > Some(0) && matches!(self.rule, MatchedRule::Pattern(_))
+    }
+
     /// Whether some path rule refuses requests, or changes where they go or which share a response.
     pub fn has_rules_for_requests(&self) -> bool {
         !self.deny.rules.is_empty()

@@ -3,6 +3,7 @@
 
 mod identities;
 mod limits;
+mod package_index;
 mod signature;
 mod signed_ranges;
 

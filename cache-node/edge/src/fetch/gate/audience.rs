@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use http::HeaderMap;
-use shoal_http::caching::audience::is_error_for_guests;
+use shoal_http::caching::audience::is_only_for_guests;
 use shoal_http::caching::serve::is_for_outages;
 use shoal_http::config::rules::CachingRules;
 use shoal_http::message::hop;
@@ -77,7 +77,7 @@ pub(crate) fn decide_access(
     evidence: AccessEvidence<'_>,
 ) -> AccessDecision {
     let is_allowed = match evidence {
-        AccessEvidence::Lifetime(headers) => !is_error_for_guests(site, head, headers),
+        AccessEvidence::Lifetime(headers) => !is_only_for_guests(site, head, headers),
         AccessEvidence::Outage(rules) => {
             !site.origin_authorizes() && is_for_outages(&hop::from_stored(&head.headers), rules)
         }
