@@ -175,6 +175,11 @@ pub fn describe_denial(site: &Site, message: &str) -> (&'static str, String) {
             ("application/xml", s3::describe_denial(message))
         }
         None if has_error_member => ("application/json", format!("{{\"error\":{message:?}}}\n")),
+        // uv shows problem details (RFC 9457).
+        None if site.preset.as_deref() == Some("pypi") => (
+            "application/problem+json",
+            format!("{{\"title\":\"Forbidden\",\"status\":403,\"detail\":{message:?}}}\n"),
+        ),
         None => ("text/plain; charset=utf-8", format!("{}: {message}\n", StatusCode::FORBIDDEN)),
     }
 }

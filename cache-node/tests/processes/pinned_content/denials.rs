@@ -1,5 +1,7 @@
 //! Deny rules stop stored and pinned content, however a client names it.
 
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::path::Path;
 
 use serde_json::{Value, json};
@@ -56,6 +58,45 @@ fn a_denied_package_is_neither_served_nor_fetched() {
     npm.change_site(&cluster, &rule.replace("tool-1", "tool-0"));
     assert_eq!(npm.read_status(TARBALLS[1]), 200);
     await_state("ready");
+}
+
+#[test]
+fn the_presets_rules_outlast_the_deny_rules() {
+    let cluster = share_cluster(2);
+    let npm = start_index(&cluster, json!({ "preset": "npm" }));
+    for (setting, statuses) in [
+        ("path=[{prefix='/a', deny=true}]", [403, 200]),
+        ("path=[]", [200, 200]),
+        ("path+={prefix='/a', deny=true}", [403, 200]),
+        ("path+={prefix='/b', deny=true}", [403, 403]),
+        ("path-={prefix='/a'}", [200, 403]),
+        ("path-={prefix='/b'}", [200, 200]),
+    ] {
+        npm.change_site(&cluster, setting);
+        assert_eq!(["/a", "/b"].map(|it| npm.read_status(it)), statuses, "{setting}");
+        let shown = cluster.control("node-0", &["site", "get", npm.site.name(), "--all"]).output;
+        assert!(shown.contains("*/-/*.tgz"), "{setting}: {shown}");
+    }
+}
+
+/// pip and PDM show the status line, and uv the problem details.
+#[test]
+fn python_clients_get_the_message_where_they_show_it() {
+    let cluster = share_cluster(2);
+    let message = r#"use "1.0.2""#;
+    let path = json!([{ "glob": "*.whl", "deny": true, "message": message }]);
+    let index = start_index(&cluster, json!({ "preset": "pypi", "path": path }));
+    let url = index.site.url("");
+    let host = url.trim_start_matches("http://");
+    let mut stream = TcpStream::connect(cluster.edge_url(0).trim_start_matches("http://")).unwrap();
+    stream.set_read_timeout(Some(DEADLINE)).unwrap();
+    write!(stream, "GET /a.whl HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n\r\n").unwrap();
+    let mut text = String::new();
+    stream.read_to_string(&mut text).unwrap();
+    let (head, body) = text.split_once("\r\n\r\n").unwrap();
+    assert!(head.starts_with(&format!("HTTP/1.1 403 Forbidden: {message}\r\n")), "{head}");
+    assert!(head.contains("content-type: application/problem+json"), "{head}");
+    assert_eq!(serde_json::from_str::<Value>(body).unwrap()["detail"], message);
 }
 
 #[test]

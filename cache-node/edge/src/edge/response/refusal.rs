@@ -2,6 +2,7 @@
 
 use http::header::{LOCATION, RETRY_AFTER};
 use http::{HeaderValue, StatusCode};
+use hyper::ext::ReasonPhrase;
 use shoal_http::config::client_limits::TokenRate;
 use shoal_http::site::Site;
 use shoal_http::upstream::denials::describe_denial;
@@ -28,7 +29,12 @@ impl Refusal {
             }
             Self::Denied(message) => {
                 let (kind, text) = describe_denial(site, &message);
-                (Reply::document(StatusCode::FORBIDDEN, kind, text, "detail=denied"), None)
+                let mut reply = Reply::document(StatusCode::FORBIDDEN, kind, text, "detail=denied");
+                // Many clients, such as pip and PDM, show the status line and never read the body.
+                if let Ok(reason) = ReasonPhrase::try_from(format!("Forbidden: {message}")) {
+                    reply.response.extensions_mut().insert(reason);
+                }
+                (reply, None)
             }
             Self::Limited(limit) => {
                 let (detail, rate) = match limit {
