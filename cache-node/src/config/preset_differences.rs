@@ -3,7 +3,7 @@
 use serde_json::{Map, Value};
 use shoal_http::config::presets::SitePreset;
 
-use super::presets::{is_merged, read_keys};
+use super::presets::{has_forced_lifetime, is_merged, read_keys};
 use super::{assignment, definition};
 
 /// A key whose value is not what the site's preset fills in today.
@@ -19,28 +19,57 @@ pub struct PresetDifference {
     pub is_user_set: bool,
 }
 
-/// Compares all keys of a site with its preset, except for the origin.
-pub fn compare(name: &str, keys: &Map<String, Value>) -> Vec<PresetDifference> {
-    let named = keys.get("preset").and_then(Value::as_str);
-    let Some(preset) = named.and_then(|name| SitePreset::find(name).ok()) else {
-        return Vec::new();
-    };
-    // With all defaults, as the cluster prints them.
-    let expand = |keys: Map<String, Value>| {
-        let mut site = definition::minimal_site(name);
-        keys.into_iter().for_each(|(key, value)| site[key] = value);
-        let site = serde_json::from_value(site).map(|site| definition::all_keys(&site));
-        Value::Object(site.unwrap_or_default())
-    };
+fn find_preset(keys: &Map<String, Value>) -> Option<&'static SitePreset> {
+    SitePreset::find(keys.get("preset")?.as_str()?).ok()
+}
+
+/// A preset's keys with all defaults, as the cluster prints them.
+fn expand(keys: Map<String, Value>) -> Value {
+    let mut site = definition::minimal_site("a");
+    keys.into_iter().for_each(|(key, value)| site[key] = value);
+    let site = serde_json::from_value(site).map(|site| definition::all_keys(&site));
+    Value::Object(site.unwrap_or_default())
+}
+
+/// The preset as each earlier release filled it in.
+fn expand_earlier(preset: &SitePreset) -> Vec<Value> {
     let earlier =
         preset.earlier_versions().into_iter().filter_map(|keys| serde_json::to_value(keys).ok());
-    let earlier = earlier.filter_map(|keys| keys.as_object().cloned());
-    let mut earlier_defaults: Vec<Value> = earlier.map(expand).collect();
+    earlier.filter_map(|keys| keys.as_object().cloned()).map(expand).collect()
+}
+
+/// The path rules that the site's preset has today.
+pub fn list_preset_rules(keys: &Map<String, Value>) -> Vec<Value> {
+    let preset = find_preset(keys).map(|preset| expand(read_keys(preset)));
+    preset.and_then(|preset| preset["path"].as_array().cloned()).unwrap_or_default()
+}
+
+/// The path rules that the site's preset has had in any release.
+pub fn list_all_preset_rules(keys: &Map<String, Value>) -> Vec<Value> {
+    let earlier = find_preset(keys).map(expand_earlier).unwrap_or_default();
+    let rules = earlier.iter().filter_map(|preset| preset["path"].as_array()).flatten();
+    rules.cloned().chain(list_preset_rules(keys)).collect()
+}
+
+/// Compares all keys of a site with its preset, except for the origin and the deny rules.
+pub fn compare(keys: &Map<String, Value>) -> Vec<PresetDifference> {
+    let Some(preset) = find_preset(keys) else { return Vec::new() };
+    let mut earlier_defaults = expand_earlier(preset);
     if earlier_defaults.is_empty() {
         earlier_defaults.push(expand(Map::new()));
     }
+    let mut current_preset = expand(read_keys(preset));
+    if has_forced_lifetime(keys) {
+        earlier_defaults.push(current_preset.clone());
+        current_preset["path"] = Value::Array(Vec::new());
+    }
     let site = Value::Object(keys.clone());
-    let current_preset = expand(read_keys(preset));
+    let rules = site["path"].as_array().into_iter().flatten();
+    let deny_rules: Vec<_> = rules.filter(|rule| !rule["deny"].is_null()).collect();
+    for filled in earlier_defaults.iter_mut().chain([&mut current_preset]) {
+        let rules = filled["path"].as_array().into_iter().flatten();
+        filled["path"] = deny_rules.iter().copied().chain(rules).cloned().collect();
+    }
     let paths = read_keys(preset).into_iter().flat_map(|(key, value)| match value {
         Value::Object(table) if is_merged(&key) => {
             table.keys().map(|inner| format!("{key}.{inner}")).collect()
@@ -60,7 +89,7 @@ pub fn compare(name: &str, keys: &Map<String, Value>) -> Vec<PresetDifference> {
 /// Keeps only the keys that the user has probably set: those that differ from the defaults and from
 /// the site's preset. This lets a site switch to another preset.
 pub fn user_keys(name: &str, mut keys: Map<String, Value>) -> Map<String, Value> {
-    for outdated in compare(name, &keys).into_iter().filter(|difference| !difference.is_user_set) {
+    for outdated in compare(&keys).into_iter().filter(|difference| !difference.is_user_set) {
         assignment::insert(&mut keys, &outdated.key, outdated.preset);
     }
     let mut usual = definition::minimal_site(name);

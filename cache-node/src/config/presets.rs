@@ -23,7 +23,7 @@ pub fn fill(keys: &mut Map<String, Value>) -> Result<(), SiteFault> {
     let Some(name) = keys.get("preset").and_then(Value::as_str) else { return Ok(()) };
     let preset = SitePreset::find(name).map_err(|remedy| SiteFault::new("preset", name, remedy))?;
     let merges = !is_complete(|key| keys.contains_key(key));
-    for (key, value) in read_keys(preset) {
+    for (key, value) in read_keys_for(preset, keys) {
         match (keys.get_mut(&key), value) {
             (None, value) => drop(keys.insert(key, value)),
             (Some(Value::Array(own)), Value::Array(usual))
@@ -59,7 +59,10 @@ pub(super) fn fill_table(table: &mut ListTable<'_>) -> Result<(), (usize, SiteFa
     let Some(name) = named.get_ref().as_str() else { return Ok(()) };
     let wrong = |remedy| (named.span().start, SiteFault::new("preset", name, remedy));
     let preset = SitePreset::find(name).map_err(wrong)?;
-    let parsed = DeTable::parse(preset.keys).map(Spanned::into_inner).unwrap_or_default();
+    let mut parsed = DeTable::parse(preset.keys).map(Spanned::into_inner).unwrap_or_default();
+    if entries.get("ttl").is_some_and(|ttl| ttl.get_ref().get("forced_s").is_some()) {
+        parsed.remove("path");
+    }
     let merges = !is_complete(|key| entries.contains_key(key));
     for (key, value) in parsed {
         let key = key.into_inner();
@@ -104,6 +107,20 @@ fn insert_missing<'a>(table: &mut DeTable<'a>, key: Cow<'a, str>, value: DeValue
 
 pub(super) fn read_keys(preset: &SitePreset) -> Map<String, Value> {
     toml::from_str(preset.keys).unwrap_or_default()
+}
+
+/// The keys that the preset has for this site. Its path rules would hide a forced lifetime.
+fn read_keys_for(preset: &SitePreset, site: &Map<String, Value>) -> Map<String, Value> {
+    let mut keys = read_keys(preset);
+    if has_forced_lifetime(site) {
+        keys.remove("path");
+    }
+    keys
+}
+
+/// Whether the keys of a site have `ttl.forced_s`.
+pub fn has_forced_lifetime(site: &Map<String, Value>) -> bool {
+    site.get("ttl").is_some_and(|ttl| !ttl["forced_s"].is_null())
 }
 
 pub(super) fn is_merged(key: &str) -> bool {
@@ -158,6 +175,28 @@ mod tests {
     }
 
     #[test]
+    fn a_presets_rules_do_not_hide_a_forced_lifetime() {
+        let deny = json!([{ "prefix": "/a", "deny": true }]);
+        let mut site = json!({ "preset": "pypi", "ttl": { "forced_s": 9 } });
+        assert_eq!(read(site.clone())["path"], json!([]));
+        assert_eq!(compare(&read(site.clone())), []);
+        site["path"] = deny.clone();
+        assert_eq!(read(site.clone())["path"], deny);
+        assert_eq!(compare(&read(site)), []);
+    }
+
+    #[test]
+    fn a_stored_site_with_a_forced_lifetime_keeps_its_rules_until_its_upgrade() {
+        let deny = json!([{ "prefix": "/a", "deny": true }]);
+        let mut stored = read(json!({ "preset": "pypi", "path": deny }));
+        stored["ttl"]["forced_s"] = json!(9);
+        assert_eq!(read(stored.clone().into()), stored);
+        let [difference] = &compare(&stored)[..] else { panic!("{stored:?}") };
+        assert_eq!((&*difference.key, &difference.preset), ("path", &deny));
+        assert!(!difference.is_user_set);
+    }
+
+    #[test]
     fn a_preset_without_a_default_upstream_needs_an_origin() {
         let faults = definition::read("index", &json!({ "preset": "helm" })).unwrap_err();
         assert_eq!((&*faults[0].field, &*faults[0].value), ("origin", "missing"));
@@ -169,14 +208,14 @@ mod tests {
         (old["preset"], old["hosts"]) = (json!("go"), json!(["a"]));
         old["ttl"] = json!({ "stale_if_error_s": 60 });
         let old = definition::decode_stored("index", old.to_string().as_bytes()).unwrap();
-        let found = compare("index", &definition::all_keys(&old));
+        let found = compare(&definition::all_keys(&old));
         let own: Vec<_> =
             found.iter().filter(|it| it.is_user_set).map(|it| it.key.as_str()).collect();
         assert_eq!(own, ["ttl.stale_if_error_s"]);
         for key in ["follow", "path", "set_cookie", "ttl.max_s"] {
             assert!(found.iter().any(|it| it.key == key), "{key}");
         }
-        assert_eq!(compare("index", &read(json!({ "preset": "registry" }))), []);
+        assert_eq!(compare(&read(json!({ "preset": "registry" }))), []);
     }
 
     #[test]

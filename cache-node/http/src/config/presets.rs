@@ -4,6 +4,10 @@
 //! Invariant: a preset contains nothing that a user could not write, and replaces nothing that the user
 //! has written. The tables in [`MERGED_TABLES`] are filled in key by key; any other table counts as one
 //! key. Deny rules do not replace the preset's path rules.
+//!
+//! Decided: a preset's path rules only set lifetimes, and would hide the site's `ttl.forced_s`. A site with
+//! that key therefore gets none. A stored site keeps its rules, or an upgrade would begin to share files
+//! that are marked as private.
 
 use std::sync::LazyLock;
 

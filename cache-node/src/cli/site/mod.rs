@@ -1,6 +1,7 @@
 //! `shoal site`: the cluster's sites, read from the index and changed there; every node applies a
 //! change at once.
 
+mod edits;
 mod json;
 mod site_file;
 mod stray_keys;
@@ -18,7 +19,6 @@ use super::control::{ControlArgs, refusal_error};
 use super::exit::CliError;
 use super::origin_check::OriginCheck;
 use super::output::{confirm, json_line, print, print_as, print_note};
-use crate::config::{assignment, preset_differences};
 use crate::sites::preview::SitePreviews;
 
 /// Path of the control calls.
@@ -78,7 +78,8 @@ struct SetArgs {
     /// A TOML or JSON file, - for standard input; or, with KEY=VALUE, a site's name
     #[arg(value_name = "FILE|NAME")]
     what: String,
-    /// Keys to change; the site's other keys are kept. A value is parsed as TOML, or else taken as text
+    /// Keys to change; the site's other keys are kept. A value is parsed as TOML, or else taken as text.
+    /// KEY+=VALUE adds to a list, such as path, and KEY-=VALUE removes from it
     #[arg(value_name = "KEY=VALUE")]
     keys: Vec<String>,
     /// A key to reset to its default; can be repeated
@@ -204,25 +205,15 @@ impl SetArgs {
             Err(error) => return Err(refusal_error(&error)),
         };
         let revision = found.get("revision").and_then(Value::as_str).unwrap_or("0").to_owned();
-        let mut keys = without_metadata(found);
-        if self.keys.iter().any(|key| key.starts_with("preset=")) {
-            keys = preset_differences::user_keys(name, keys);
-        }
-        for key in &self.unset {
-            site_file::remove(&mut keys, key)?;
-        }
-        let mut given = Map::new();
-        for text in &self.keys {
-            let (key, value) = assignment::parse(text).map_err(CliError::usage)?;
-            assignment::insert(&mut given, &key, value.clone());
-            assignment::insert(&mut keys, &key, value);
-        }
+        let edits::EditedSite { keys, mut given, notes } =
+            edits::edit_site(name, without_metadata(found), &self.unset, &self.keys)?;
         // The expected revision keeps concurrent changes from being overwritten.
         let expect = self.expect.map_or(revision, |expect| expect.to_string());
         for key in ["access", "preset"] {
             given.extend(keys.get(key).map(|value| (key.to_owned(), value.clone())));
         }
         self.put(name, Some(expect), keys.into()).await?;
+        notes.iter().for_each(|note| print_note(note));
         self.warn(&[given.into()]).await;
         Ok(())
     }

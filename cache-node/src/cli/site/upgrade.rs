@@ -74,7 +74,7 @@ impl OutdatedSite {
         let name = site["name"].as_str()?.to_owned();
         let revision = site["revision"].as_str()?.to_owned();
         let keys = without_metadata(site.as_object()?.clone());
-        let differences = compare(&name, &keys);
+        let differences = compare(&keys);
         differences.iter().any(|it| !it.is_user_set).then_some(Self {
             name,
             revision,
