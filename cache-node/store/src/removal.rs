@@ -37,6 +37,13 @@ impl Store {
         keys: Vec<ObjectKey>,
         which: impl Fn(&ObjectHead) -> bool + Send + 'static,
     ) -> Result<u64> {
+        // Most nodes do not have a purged key, and then need no blocking thread.
+        let is_here = |key: &ObjectKey| {
+            self.locate(key).is_some() || self.shared.disk.memory.borrowed(key).is_some()
+        };
+        if !keys.iter().any(is_here) {
+            return Ok(0);
+        }
         let remove = move |shared: &Arc<StoreState>| {
             let memory = &shared.disk.memory;
             for key in

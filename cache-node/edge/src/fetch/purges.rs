@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::try_join_all;
 use shoal_http::pins::responses;
 use shoal_http::site::Site;
 use shoal_http::upstream::RequestPolicy;
@@ -90,10 +89,9 @@ impl Fetcher {
         soft: bool,
     ) -> Result<PurgeResult, RpcError> {
         let found = !site.key.depends_only_on_url() || self.is_known(site, key).await;
-        let purges = self.inner.purge_target(site, key).matchers().map(|matcher| async move {
-            self.inner.directory.purge(&FenceRule { matcher, soft }).await
-        });
-        let replies = try_join_all(purges).await?;
+        let matchers = self.inner.purge_target(site, key).matchers();
+        let rules = matchers.map(|matcher| FenceRule { matcher, soft });
+        let replies = self.inner.directory.purge_together(&rules, 0).await?;
         Ok(PurgeResult { found, ..PurgeResult::merge(replies.into_iter().map(PurgeResult::from)) })
     }
 

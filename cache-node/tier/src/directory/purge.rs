@@ -1,6 +1,7 @@
 //! The node's part of the purge path: it requests purges, and applies the fences that its session
 //! delivers. The whole path is described in `supernode/purge`.
 
+use futures::future::try_join_all;
 use prost::Message;
 use shoal_proto::limits::{SESSION_LEASE_MS, WRITE_DEADLINE_MS};
 use shoal_proto::wire::v1;
@@ -14,33 +15,52 @@ use crate::{gauge, ms};
 /// election, so this only has to cover a tier that is just starting.
 const PURGE_WITHOUT_LEASE_MS: u64 = 4_000;
 
+/// Any super-node can purge. This hash spreads purges over the tier, and sends a repeated purge to the
+/// same super-node.
+fn hash_rule(rule: &FenceRule) -> ObjectKey {
+    ObjectKey::new(*blake3::hash(&v1::FenceMatcher::from(rule).encode_to_vec()).as_bytes())
+}
+
 impl Directory {
     /// Purges the matching objects; returns when no node serves them any more.
     ///
     /// # Errors
     /// When the tier could not commit the purge in time, or too few nodes have confirmed it.
     pub async fn purge(&self, fenced: &FenceRule) -> Result<v1::PurgeReply, RpcError> {
-        self.purge_within(fenced, 0).await
+        self.purge_at(&hash_rule(fenced), fenced, 0).await
     }
 
-    /// Unless `wait_ms` is 0, returns at most that long after the commit.
-    pub(super) async fn purge_within(
+    /// Like [`Directory::purge`] for several rules. They go to the same super-node, so that they usually
+    /// share one log entry, one delivery and one sync on each node. Unless `wait_ms` is 0, returns at most
+    /// that long after the commit.
+    ///
+    /// # Errors
+    /// As [`Directory::purge`].
+    pub async fn purge_together(
         &self,
+        rules: &[FenceRule],
+        wait_ms: u32,
+    ) -> Result<Vec<v1::PurgeReply>, RpcError> {
+        let Some(spread) = rules.first().map(hash_rule) else { return Ok(Vec::new()) };
+        try_join_all(rules.iter().map(|rule| self.purge_at(&spread, rule, wait_ms))).await
+    }
+
+    /// Calls the home of `spread` first.
+    async fn purge_at(
+        &self,
+        spread: &ObjectKey,
         fenced: &FenceRule,
         wait_ms: u32,
     ) -> Result<v1::PurgeReply, RpcError> {
         // A purge by a tier that refuses this node would not reach this node.
         self.check_not_refused()?;
         let matcher = v1::FenceMatcher::from(fenced);
-        // Any super-node can purge. Hashing the matcher spreads purges over the tier, and sends a
-        // repeated purge to the same super-node.
-        let spread = ObjectKey::new(*blake3::hash(&matcher.encode_to_vec()).as_bytes());
         let request =
             v1::PurgeRequest { matcher: Some(matcher), node_id: self.config.me.node_id, wait_ms };
         let total = ms(WRITE_DEADLINE_MS + u64::from(SESSION_LEASE_MS));
         let deadline =
             Deadline { total, per_attempt: total, without_lease: ms(PURGE_WITHOUT_LEASE_MS) };
-        let reply = self.call(&spread, deadline, &request, SuperNodeClient::purge).await;
+        let reply = self.call(spread, deadline, &request, SuperNodeClient::purge).await;
         self.check_not_refused()?;
         let reply = reply.map_err(|mut error| {
             if error.kind == ErrorKind::NotFound {

@@ -17,7 +17,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use futures::StreamExt;
-use futures::future::try_join_all;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use shoal_proto::RpcError;
@@ -156,8 +155,7 @@ impl Directory {
     }
 
     async fn commit_fences(&self, id: u64, fences: Vec<FenceRule>) {
-        let purges = try_join_all(fences.iter().map(|fenced| self.purge_within(fenced, WAIT_MS)));
-        if pause_after_failure(purges.await).await.is_some() {
+        if pause_after_failure(self.purge_together(&fences, WAIT_MS).await).await.is_some() {
             self.invalidations.queue.lock().fences.finish(id);
         } else {
             self.invalidations.queue.lock().fences.put_back(id);

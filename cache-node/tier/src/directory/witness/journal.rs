@@ -101,7 +101,11 @@ impl Directory {
         let confirming = async {
             while unconfirmed.changed().await.is_ok() {
                 let (confirmation, at_ms) = *unconfirmed.borrow_and_update();
-                tokio::time::sleep(ms(at_ms.saturating_sub(self.witness.now_ms()))).await;
+                let wait_ms = at_ms.saturating_sub(self.witness.now_ms());
+                // Even an empty sleep waits for the timer's next millisecond.
+                if wait_ms > 0 {
+                    tokio::time::sleep(ms(wait_ms)).await;
+                }
                 self.witness.confirmed.send_replace(Some(confirmation));
             }
         };
