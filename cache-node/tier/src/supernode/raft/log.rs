@@ -11,7 +11,7 @@
 use std::cmp::Ordering;
 use std::fmt::Debug;
 use std::io;
-use std::ops::{Bound, RangeBounds};
+use std::ops::RangeBounds;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -29,10 +29,9 @@ use tokio::sync::watch;
 use super::RaftError;
 use super::disk::{self, to_io_error};
 use super::durable::{self, DurableEnd, LogSyncer, Noted, SyncFn};
+use super::entries::{bounds, corrupt, decode, entry_key, read_from_memory};
 use super::sizes::LogSizes;
-use super::wire::{
-    LogId, RaftEntry, Types, Vote, entry_from_wire, entry_to_wire, log_id_from_wire, log_id_to_wire,
-};
+use super::wire::{LogId, RaftEntry, Types, Vote, entry_to_wire, log_id_from_wire, log_id_to_wire};
 use super::wire::{vote_from_wire, vote_to_wire};
 use crate::metrics::IndexMetrics;
 use crate::supernode::index::TrackedDb;
@@ -61,12 +60,6 @@ const VOTE: &[u8] = b"vote";
 const COMMITTED: &[u8] = b"committed";
 const PURGED: &[u8] = b"purged";
 const ENTRIES_END: &[u8] = b"f";
-
-fn entry_key(index: u64) -> [u8; 9] {
-    let mut key = [b'e'; 9];
-    key[1..].copy_from_slice(&index.to_be_bytes());
-    key
-}
 
 /// Reads the log.
 #[derive(Clone)]
@@ -347,37 +340,13 @@ impl LogReader {
         end: u64,
         bytes_max: usize,
     ) -> io::Result<Vec<RaftEntry>> {
+        if let Some(entries) = read_from_memory(&self.db, start, end) {
+            return Ok(entries);
+        }
         let reader = self.clone();
         let read = move || reader.read(start, end, bytes_max);
         tasks::blocking("raft log read", read).await.map_err(to_io_error)?
     }
-}
-
-fn corrupt(what: String) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("raft log: {what}"))
-}
-
-fn decode(at: &[u8], value: &[u8]) -> io::Result<RaftEntry> {
-    let wire = v1::LogEntry::decode(value).map_err(to_io_error)?;
-    let entry = entry_from_wire(wire).map_err(to_io_error)?;
-    if entry_key(entry.log_id.index) == at {
-        return Ok(entry);
-    }
-    Err(corrupt(format!("entry {} is stored under the wrong key", entry.log_id.index)))
-}
-
-fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
-    let start = match range.start_bound() {
-        Bound::Included(start) => *start,
-        Bound::Excluded(start) => start.saturating_add(1),
-        Bound::Unbounded => 0,
-    };
-    let end = match range.end_bound() {
-        Bound::Included(end) => end.saturating_add(1),
-        Bound::Excluded(end) => *end,
-        Bound::Unbounded => u64::MAX,
-    };
-    (start, end)
 }
 
 impl RaftLogReader<Types> for LogReader {

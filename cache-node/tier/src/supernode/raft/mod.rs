@@ -9,7 +9,7 @@
 //! |---|---|
 //! | `error` | why the consensus cannot start |
 //! | `wire` | converts between the library's types and our messages |
-//! | `log`, `durable`, `sizes` | the log, its durable end, and its size |
+//! | `log`, `entries`, `durable`, `sizes` | the log, its records, its durable end, and its size |
 //! | `machine`, `state`, `snapshot`, `receive` | the state machine, and creating and receiving snapshots |
 //! | `compact` | when to take a snapshot, what to purge |
 //! | `disk` | file helpers for the log and the state |
@@ -35,6 +35,7 @@ mod compact;
 mod disk;
 mod disk_watch;
 mod durable;
+mod entries;
 mod error;
 mod forks;
 mod founding;

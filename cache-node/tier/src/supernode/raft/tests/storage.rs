@@ -16,6 +16,7 @@ use tokio::sync::watch;
 
 use super::super::RaftError;
 use super::super::durable::DurableEnd;
+use super::super::entries::read_from_memory;
 use super::super::log::{LogStore, open_db};
 use super::super::machine::IndexStateMachine;
 use super::super::state::StateStore;
@@ -108,6 +109,23 @@ async fn table_files_of_the_log_do_not_accumulate_with_purges() {
         }
     };
     tokio::time::timeout(TEST_TIMEOUT, merged).await.expect("the tables are merged");
+}
+
+#[tokio::test]
+async fn a_new_entry_is_read_from_memory_until_it_is_truncated() {
+    let directory = TempDir::new().unwrap();
+    let mut store = log(directory.path(), 1).unwrap();
+    let db = store.database();
+    store.blocking_append((0..=2).map(|index| entry(1, index))).await.unwrap();
+    assert_eq!(read_from_memory(&db, 2, 3), Some(vec![entry(1, 2)]));
+    assert_eq!(read_from_memory(&db, 3, 3), Some(Vec::new()));
+    store.truncate_after(Some(entry(1, 1).log_id)).await.unwrap();
+    assert_eq!(read_from_memory(&db, 2, 3), None);
+    store.blocking_append([entry(2, 2)]).await.unwrap();
+    assert_eq!(read_from_memory(&db, 2, 3), Some(vec![entry(2, 2)]));
+    db.flush().unwrap();
+    let read = store.get_log_reader().await.try_get_log_entries(2..3).await;
+    assert_eq!(read.unwrap(), [entry(2, 2)]);
 }
 
 #[tokio::test]
