@@ -18,6 +18,7 @@ use crate::clock;
 use crate::directory::Directory;
 use crate::membership::owners::NodeRank;
 use crate::store::Store;
+use crate::tasks::next_tick;
 
 /// Interval at which the store and the view are checked for changes.
 const TICK: Duration = Duration::from_millis(100);
@@ -90,7 +91,7 @@ impl DuplicateSearch {
         let mut epoch = directory.view().epoch;
         let budget_bytes = store.usage().budget_bytes;
         while !results.is_closed() {
-            tokio::time::sleep(TICK).await;
+            next_tick(TICK).await;
             let new_bytes = store.written_bytes() - written_bytes;
             let view = directory.view();
             let has_changed = new_bytes > 0 || epoch != view.epoch;

@@ -18,6 +18,7 @@ use crate::membership::ClusterView;
 use crate::membership::losses::LossDetector;
 use crate::metrics::RepairMetrics;
 use crate::store::Priority;
+use crate::tasks::next_tick;
 
 /// Interval between two checks for lost nodes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -40,7 +41,7 @@ pub(crate) async fn repair(
     let mut losses = LossDetector::new(after);
     let mut due = false;
     loop {
-        tokio::time::sleep(CHECK_INTERVAL).await;
+        next_tick(CHECK_INTERVAL).await;
         // Without contact to the tier, the view is outdated.
         if !directory.has_session_lease() {
             continue;

@@ -77,7 +77,7 @@ pub(super) async fn run(node: Arc<SuperNode>, wanted: SelectionConfig) {
     let mut flaps = Flaps::default();
     let mut leading: Option<LeaderState> = None;
     loop {
-        tokio::time::sleep(ms(SELECT_INTERVAL_MS)).await;
+        crate::tasks::next_tick(ms(SELECT_INTERVAL_MS)).await;
         let (members, _) = node.index.members();
         flaps.update(node.now_ms(), members.iter().map(|member| (member.id, member.up)));
         if !node.raft.is_leader() || !members.iter().any(|member| member.auto) {

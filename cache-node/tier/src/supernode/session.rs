@@ -299,8 +299,9 @@ async fn serve(
 /// with thousands of members, the membership changes constantly.
 pub(super) async fn end_outdated(node: Arc<SuperNode>) {
     let mut index = node.index.changed();
-    while index.changed().await.is_ok() {
-        index.borrow_and_update();
+    let mut epoch = 0;
+    while index.wait_for(|now| now.members_epoch != epoch).await.is_ok() {
+        epoch = index.borrow_and_update().members_epoch;
         let assigned = node.sessions.with_open(|open| {
             let assigned = open.iter().filter(|(_, session)| session.assigned);
             assigned.map(|(id, session)| (*id, session.node)).collect::<Vec<_>>()

@@ -12,8 +12,8 @@ use shoal_proto::{NodeId, RpcError};
 use super::environment::SuperNodeEnv;
 use super::since::Since;
 use super::{SuperNode, purge};
-use crate::ms;
 use crate::witnesses::{has_earlier_release, list_versions, select_witnesses};
+use crate::{clock, ms, tasks};
 
 /// Shortest pause between two steps, in milliseconds.
 const PAUSE_MS: u64 = 25;
@@ -31,11 +31,14 @@ pub(super) async fn run(node: Arc<SuperNode>) {
             false
         });
         let members = node.view.borrow().members.len() as u64;
-        tokio::time::sleep(ms(PAUSE_MS + members / MEMBERS_PER_MS)).await;
+        let resume_at = clock::monotonic() + ms(PAUSE_MS + members / MEMBERS_PER_MS);
         if !has_changed && node.index.history().is_some() {
-            let changed = changes.wait_for(|it| it.members_epoch != seen);
-            drop(tokio::time::timeout(ms(node.timing.sweep_every_ms()), changed).await);
+            tokio::select! {
+                _ = changes.wait_for(|it| it.members_epoch != seen) => {}
+                () = tasks::next_tick(ms(node.timing.sweep_every_ms())) => {}
+            }
         }
+        tokio::time::sleep_until(resume_at.into()).await;
     }
 }
 

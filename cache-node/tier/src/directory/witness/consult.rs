@@ -63,7 +63,7 @@ impl Directory {
             while !self.is_session_failing() {
                 let recovered_for_us = (self.witness.now_ms() - recovered_ms) * 1_000;
                 self.forget_old_writes(recovered_for_us);
-                tokio::time::sleep(ms(HEARTBEAT_MS.into())).await;
+                crate::tasks::next_tick(ms(HEARTBEAT_MS.into())).await;
             }
         }
     }
