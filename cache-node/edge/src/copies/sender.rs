@@ -12,6 +12,7 @@ use shoal_swarm::{CopyRequest, ExchangeClient, Peers, SmallObject, encode_priori
 use super::plan::{CopyGoal, CopyPlan, CopyTarget, plan_copies};
 use super::queue::OfferQueue;
 use super::refusals::{CopyRefusals, CopyReply};
+use crate::clock;
 use crate::directory::{AcquireOutcome, Directory};
 use crate::membership::Member;
 use crate::membership::owners::NodeRank;
@@ -102,12 +103,23 @@ impl CopySender {
             match refusals.predict(target, length) {
                 Some(CopyReply::Busy) => return CopyReply::Busy,
                 Some(_) => continue,
-                None if opened.is_none() => opened = self.open_unless_replaced(key, object).await,
+                None if opened.is_none() => opened = self.open(key, object).await,
                 None => {}
             }
             let Some(stored) = &opened else { return CopyReply::Gone };
             let Some(node) = view.member(target.node) else { continue };
-            let reply = self.offer(node, stored, self.describe(stored, target.priority)).await;
+            // A lookup costs more than sending a small object. A fresh one is seldom replaced, so the index
+            // is only queried if the node has not stored it.
+            let is_fresh = stored.manifest().head().freshness.is_fresh(clock::unix_ms());
+            if !is_fresh && self.is_replaced(stored).await {
+                return CopyReply::Gone;
+            }
+            let copy = self.describe(stored, target.priority);
+            let reply = match self.offer_inline(node, stored, &copy).await {
+                Some(reply) => reply,
+                None if is_fresh && self.is_replaced(stored).await => return CopyReply::Gone,
+                None => self.request_pull(node, copy, length).await,
+            };
             refusals.record(target, length, reply);
             if matches!(reply, CopyReply::Stored(_) | CopyReply::Taken(_) | CopyReply::Busy) {
                 return reply;
@@ -185,7 +197,9 @@ impl CopySender {
             let stored = Arc::clone(stored);
             self.queue.push(async move {
                 let copy = CopyRequest { is_popular: false, ..sender.describe(&stored, priority) };
-                sender.offer(&node, &stored, copy).await;
+                if sender.offer_inline(&node, &stored, &copy).await.is_none() {
+                    sender.request_pull(&node, copy, stored.manifest().length()).await;
+                }
             });
         }
     }
@@ -196,25 +210,20 @@ impl CopySender {
         (stored.object_id() == object && !is_purged).then_some(stored)
     }
 
-    /// `None` also if a node that stays confirms that it holds a successor. That node would accept the
-    /// offer, and keep its own version.
-    async fn open_unless_replaced(
-        &self,
-        key: ObjectKey,
-        object: ObjectId,
-    ) -> Option<Arc<StoredObject>> {
-        let stored = self.open(key, object).await?;
-        let indexed = self.directory.lookup(key, &stored.manifest().head().site).await;
+    /// Whether a node that stays confirms that it holds a successor. That node would accept a request to
+    /// pull the object, and keep its own version.
+    async fn is_replaced(&self, stored: &StoredObject) -> bool {
+        let ObjectHead { key, site, .. } = stored.manifest().head();
+        let indexed = self.directory.lookup(*key, site).await;
         let view = self.directory.view();
         if let Some(AcquireOutcome::Have { head, holders, .. }) = indexed
             && let Ok(current) = ObjectId::try_from(head.object_id.as_ref())
-            && current != object
+            && current != stored.object_id()
             && let Some(holder) = holders.iter().find(|node| view.is_staying(node.id))
-            && self.peers.manifest(holder, key, current).await.is_ok()
         {
-            return None;
+            return self.peers.manifest(holder, *key, current).await.is_ok();
         }
-        Some(stored)
+        false
     }
 
     fn describe(&self, stored: &StoredObject, priority: Priority) -> CopyRequest {
@@ -233,10 +242,14 @@ impl CopySender {
         }
     }
 
-    /// Sends a small object. The node pulls a large one, and one that it has refused, for example
-    /// because its clock differs.
-    async fn offer(&self, node: &Member, stored: &StoredObject, copy: CopyRequest) -> CopyReply {
-        let length = stored.manifest().length();
+    /// Sends a small object. `None` if the node must pull the object: it is large, or the node has
+    /// refused it, for example because its clock differs.
+    async fn offer_inline(
+        &self,
+        node: &Member,
+        stored: &StoredObject,
+        copy: &CopyRequest,
+    ) -> Option<CopyReply> {
         let kind = encode_priority(copy.priority);
         // Release 0.3 reports no capacity, and would evict anything for this kind.
         let knows_kind = kind != ExchangeKind::LastCopy || node.capacity_mib > 0;
@@ -244,12 +257,9 @@ impl CopySender {
             if copy.is_popular {
                 self.report_popular(node, vec![copy.key]).await;
             }
-            return CopyReply::Stored(length);
+            return Some(CopyReply::Stored(stored.manifest().length()));
         }
-        if self.directory.is_purged(stored.manifest().head()) {
-            return CopyReply::Gone;
-        }
-        self.request_pull(node, copy, length).await
+        self.directory.is_purged(stored.manifest().head()).then_some(CopyReply::Gone)
     }
 
     async fn request_pull(&self, node: &Member, copy: CopyRequest, length: u64) -> CopyReply {
