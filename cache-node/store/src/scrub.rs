@@ -69,7 +69,7 @@ impl Scrub {
         });
     }
 
-    /// Checks the next files or objects; returns their number, or `None` after the last. Blocks.
+    /// Checks the next files or objects; returns the number of files, or `None` after the last. Blocks.
     fn step(&mut self, shared: &StoreState) -> Option<usize> {
         if let Some(part) = self.parts.next() {
             return Some(self.remove_orphans(shared, part).unwrap_or_else(|error| {
@@ -90,9 +90,11 @@ impl Scrub {
             return None;
         };
         self.after = Some(*last);
-        let files = page.iter().filter(|(_, _, length)| has_own_file(*length));
-        files.for_each(|(key, file, length)| self.check(shared, key, *file, *length));
-        Some(page.len())
+        let files: Vec<_> = page.iter().filter(|(_, _, length)| has_own_file(*length)).collect();
+        for (key, file, length) in &files {
+            self.check(shared, key, *file, *length);
+        }
+        Some(files.len())
     }
 
     fn remove_orphans(&mut self, shared: &StoreState, part: u8) -> Result<usize> {
