@@ -27,8 +27,9 @@ pub(super) const TAG: &str = "third";
 /// An object's other labels. A page two folders deep with two more tags has as many.
 const OTHER_LABELS: usize = 7;
 const LIFETIME_MS: u64 = 86_400_000;
-/// Writes or calls that run concurrently.
-const IN_FLIGHT: usize = 8;
+/// Writes that run concurrently. The store finishes them in batches.
+const WRITES_AT_ONCE: usize = 512;
+const CALLS_AT_ONCE: usize = 8;
 const PROGRESS_EVERY_OBJECTS: u64 = 250_000;
 const PUBLISH_DEADLINE: Duration = Duration::from_secs(60);
 /// The memory cache of the store while it is filled.
@@ -97,7 +98,7 @@ impl SizingObjects {
         };
         let store = Store::open(config, StoreMetrics::new(&Metrics::new()?)?).await?;
         let writes = stream::iter(0..self.count).map(|number| self.write_one(&store, number));
-        writes.buffer_unordered(IN_FLIGHT).try_collect::<()>().await?;
+        writes.buffer_unordered(WRITES_AT_ONCE).try_collect::<()>().await?;
         store.close().await;
         Ok(())
     }
@@ -107,14 +108,17 @@ impl SizingObjects {
             log_progress(&format!("storing: {number} of {} objects", self.count));
         }
         let (manifest, body) = self.build(number)?;
-        store.put_whole(&manifest, &[body]).await?;
+        let partial = store.begin(manifest.head().clone()).await?;
+        partial.allow_late_finish();
+        partial.put_chunk(0, body, manifest.hashes()[0]).await?;
+        partial.finish(self.object_bytes).await?;
         Ok(())
     }
 
     pub(super) async fn publish(&self, channel: &Channel, node_id: u64) -> Result<()> {
         let firsts = stream::iter((0..self.count).step_by(PUBLISH_HEADS_MAX));
         let calls = firsts.map(|first| self.publish_batch(channel, node_id, first));
-        calls.buffer_unordered(IN_FLIGHT).try_collect().await
+        calls.buffer_unordered(CALLS_AT_ONCE).try_collect().await
     }
 
     async fn publish_batch(&self, channel: &Channel, node_id: u64, first: u64) -> Result<()> {

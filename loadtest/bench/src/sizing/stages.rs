@@ -148,6 +148,10 @@ impl SizingRun<'_> {
         let states = entries.filter(|it| it.file_name().to_string_lossy().starts_with("state-"));
         self.results.index_disk_bytes =
             states.map(|it| bytes_in(&it.path())).sum::<u64>() / self.objects.count;
+        let SizingResults { store_disk_bytes, index_disk_bytes, .. } = self.results;
+        log_progress(&format!(
+            "  bytes of disk per object: store {store_disk_bytes}, index {index_disk_bytes}"
+        ));
         Ok(())
     }
 
@@ -239,10 +243,13 @@ impl SizingRun<'_> {
         });
         let node = used.next().unwrap_or_default();
         let super_node = used.max_by_key(|usage| usage.cpu_ms).unwrap_or_default();
-        let show =
-            |it: &SizingUsage| format!("{} ms of CPU and {}", it.cpu_ms, show_bytes(it.rss_bytes));
+        // A later stage may fail, and then these lines are all that remains of a long run.
+        let show = |it: &SizingUsage| {
+            let [memory, peak] = [it.rss_bytes, it.rss_peak_bytes].map(show_bytes);
+            format!("{} ms of CPU and {memory} (peak {peak})", it.cpu_ms)
+        };
         log_progress(&format!(
-            "  {wall:.1?}; node: {}; super-node: {}",
+            "  {count} in {wall:.1?}; node: {}; super-node: {}",
             show(&node),
             show(&super_node)
         ));
