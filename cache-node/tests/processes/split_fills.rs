@@ -3,7 +3,8 @@
 
 use std::io::Write;
 use std::ops::Range;
-use std::sync::LazyLock;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use serde_json::json;
@@ -115,16 +116,61 @@ fn ranges_never_add_up_to_a_body_with_a_wrong_digest() {
 }
 
 #[test]
-fn a_download_with_a_wrong_digest_in_its_headers_cannot_be_resumed() {
-    let cluster = share_cluster(1);
-    let lines = format!("x-linked-etag: \"{}\"\r\n", "ab".repeat(32));
+fn a_download_with_a_wrong_digest_cannot_be_resumed_at_any_node() {
+    let cluster = share_cluster(3);
+    let wrong = "ab".repeat(32);
+    let blob = format!("/v2/app/blobs/sha256:{wrong}");
+    let header = format!("x-linked-etag: \"{wrong}\"\r\n");
+    let unstored = format!("{header}cache-control: no-store\r\n");
     for access in ["shared", "origin"] {
-        let (store, gate) = start_store(FILE.clone(), 206, &lines);
-        gate.open();
-        let site = cluster.add_site_with(store.url(), json!({ "digests": true, "access": access }));
-        assert!(site.edge(0).get("/table").is_err(), "{access}");
-        assert_eq!(read_range(&site, 0, "/table", &FOOTER), None, "{access}");
+        for (target, lines) in [("/table", &*header), ("/table", &unstored), (&blob, "")] {
+            let (store, gate) = start_store(FILE.clone(), 206, lines);
+            gate.open();
+            let keys = json!({ "digests": true, "access": access });
+            let site = cluster.add_site_with(store.url(), keys);
+            assert!(site.edge(0).get(target).is_err(), "{access} {lines}");
+            for node in [1, 2, 0] {
+                for range in [FOOTER, 0..9] {
+                    let resumed = read_range(&site, node, target, &range);
+                    assert!(resumed.is_none(), "{access} {lines} node {node} {range:?}");
+                }
+            }
+        }
     }
+}
+
+#[test]
+fn a_range_of_all_bytes_is_verified_although_it_is_not_stored() {
+    let cluster = share_cluster(1);
+    for (digest, is_right) in [(&DIGEST["sha256:".len()..], true), (&"ab".repeat(32), false)] {
+        let lines = format!("x-linked-etag: \"{digest}\"\r\ncache-control: no-store\r\n");
+        let (store, _) = start_store(FILE.clone(), 206, &lines);
+        let site = cluster.add_site_with(store.url(), json!({ "digests": true }));
+        assert_eq!(read_range(&site, 0, "/table", &(0..LENGTH)).is_some(), is_right);
+    }
+}
+
+#[test]
+fn ranges_are_served_again_once_the_origin_sends_the_right_file() {
+    let cluster = share_cluster(2);
+    let lines = format!("cache-control: max-age=600\r\ndocker-content-digest: {}", *DIGEST);
+    let origin = ScriptedOrigin::start(move |request, out| match request.range {
+        Some((first, last)) => {
+            let last = last.min(LENGTH - 1);
+            let lines = format!("{lines}\r\ncontent-range: bytes {first}-{last}/{LENGTH}");
+            answer(request, out, 206, &lines, &FILE[first..=last])
+        }
+        None if request.earlier_requests == 0 => {
+            answer(request, out, 200, &lines, &vec![0; LENGTH])
+        }
+        None => answer(request, out, 200, &lines, &FILE),
+    });
+    let site = cluster.add_site_with(origin.url(), json!({ "digests": true }));
+    assert!(site.edge(0).get("/table").is_err());
+    for node in [1, 0] {
+        assert_range(&site, node, "/table", FOOTER);
+    }
+    assert_eq!(origin.requests_for("/table").iter().filter(|it| it.range.is_none()).count(), 2);
 }
 
 #[test]
@@ -181,19 +227,69 @@ fn cache_status_names_the_source_of_the_parts() {
 fn a_wrong_file_that_is_larger_than_the_store_cannot_be_resumed() {
     let _turn = turn();
     let file = generate_bytes(0, 17 * MIB);
-    let lines = format!("cache-control: max-age=600\r\nx-linked-etag: \"{}\"", "ab".repeat(32));
-    let origin = ScriptedOrigin::start(move |request, out| match request.range {
-        Some(_) => {
-            let lines = format!("{lines}\r\ncontent-range: bytes 5-9/{}", file.len());
-            answer(request, out, 206, &lines, &file[5..10])
+    let origin = ScriptedOrigin::start(move |request, out| {
+        let digest = if request.target == "/table" { "ab" } else { "cd" }.repeat(32);
+        let lines = format!("cache-control: max-age=600\r\nx-linked-etag: \"{digest}\"");
+        if request.range.is_none() {
+            return answer(request, out, 200, &lines, &file);
         }
-        None => answer(request, out, 200, &lines, &file),
+        let lines = format!("{lines}\r\ncontent-range: bytes 5-9/{}", file.len());
+        answer(request, out, 206, &lines, &file[5..10])
     });
     let folder = tempfile::tempdir().unwrap();
-    let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, 1);
+    let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, 2);
     let cluster = setup.flags(&["--store-budget", "16MiB"]).start();
     let site = cluster.add_site_with(origin.url(), json!({ "digests": true }));
-    assert!(read_range(&site, 0, "/other", &(5..10)).is_some());
     assert!(site.edge(0).get("/table").is_err());
-    assert_eq!(read_range(&site, 0, "/table", &(5..10)), None);
+    for node in [0, 1] {
+        assert_eq!(read_range(&site, node, "/table", &(5..10)), None, "node {node}");
+        assert!(read_range(&site, node, "/other", &(5..10)).is_some(), "node {node}");
+    }
+}
+
+#[test]
+fn a_node_that_copies_a_split_fill_serves_it_after_its_client_has_left() {
+    const PIECE_BYTES: usize = 16 * 1024;
+    /// At two pieces per second. Other nodes begin to copy a slow fill after ten seconds.
+    const SLOW_PIECES: usize = 24;
+    let cluster = share_cluster(2);
+    let is_slow = Arc::new(AtomicBool::new(true));
+    let sent = Arc::new(AtomicUsize::new(0));
+    let slows = Arc::clone(&is_slow);
+    let counted = Arc::clone(&sent);
+    let registry = ScriptedOrigin::start(move |request, out| {
+        let (first, last) = request.range.unwrap_or((0, LENGTH));
+        let last = last.min(LENGTH - 1);
+        let status = match request.range {
+            Some(_) => format!("206 Part\r\ncontent-range: bytes {first}-{last}/{LENGTH}"),
+            None => "200 OK".to_owned(),
+        };
+        let lines = format!("cache-control: max-age=600\r\ncontent-length: {}", last + 1 - first);
+        write!(out, "HTTP/1.1 {status}\r\n{lines}\r\n\r\n")?;
+        for piece in FILE[first..=last].chunks(PIECE_BYTES) {
+            out.write_all(piece)?;
+            counted.fetch_add(piece.len(), Ordering::Relaxed);
+            let pause_ms = if slows.load(Ordering::Relaxed) { 500 } else { 5 };
+            std::thread::sleep(Duration::from_millis(pause_ms));
+        }
+        Ok(AfterReply::Keep)
+    });
+    let site = cluster.add_site_with(registry.url(), json!({ "digests": true }));
+    let blob = name_blob();
+    let mut received = 0;
+    let cancelled = site.edge(0).stream("GET", &blob, &[], &mut |piece| {
+        received += piece.len();
+        let stays = received < SLOW_PIECES * PIECE_BYTES;
+        if stays { Ok(()) } else { Err(std::io::Error::other("cancelled")) }
+    });
+    assert!(cancelled.is_err() && registry.requests() > 1, "{} requests", registry.requests());
+    // Sleep, because no event shows that the fill has paused.
+    std::thread::sleep(Duration::from_millis(1_500));
+    is_slow.store(false, Ordering::Relaxed);
+    for node in [1, 0] {
+        assert!(site.edge(node).get(&blob).unwrap().body == *FILE, "node {node}");
+    }
+    assert_eq!(registry.requests_for(&blob).iter().filter(|it| it.range.is_none()).count(), 1);
+    let sent = sent.load(Ordering::Relaxed);
+    assert!(sent < LENGTH + LENGTH / 4, "{sent} bytes of {LENGTH}");
 }

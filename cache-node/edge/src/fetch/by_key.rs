@@ -10,7 +10,6 @@ use super::heap::on_heap;
 use super::request::types::{ATTEMPTS_MAX, Extent, FetchError, FetchRequest, Result};
 use super::response::fetched::Fetched;
 use super::response::found::{FoundObject, LookupResult};
-use super::sources::wrong_digests::await_verification;
 use crate::origin::OriginError;
 use crate::store::StoredObject;
 
@@ -29,9 +28,6 @@ impl Fetcher {
                 LookupResult::Object(found) => found,
                 LookupResult::Origin(response) => return Ok(Fetched::Pass(response)),
             };
-            if self.inner.wrong_digests.restricts(&request) {
-                on_heap(|| await_verification(&found, &request)).await?;
-            }
             if compresses
                 && let Some(copy) = on_heap(|| self.find_compressed(&found, &request)).await
             {

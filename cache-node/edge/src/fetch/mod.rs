@@ -102,7 +102,6 @@ use request::permissions::Permissions;
 use request::sharing_history::SharingHistory;
 use sources::recent_findings::RecentFindings;
 use sources::split_fill::SplitConnections;
-use sources::wrong_digests::WrongDigests;
 
 /// Maximum number of queued copy requests.
 pub const COPY_QUEUE_MAX: usize = 256;
@@ -159,7 +158,6 @@ pub(crate) struct FetcherState {
     requested_parts: Locks<shoal_proto::ObjectKey>,
     /// Outlines whose parts the origin no longer has. Peers may still offer them.
     outdated_outlines: RecentFindings<shoal_proto::ManifestId>,
-    wrong_digests: WrongDigests,
     split_connections: SplitConnections,
     sampled_files: Mutex<SampledFiles>,
     pending_copies: PendingCopies,
@@ -210,7 +208,6 @@ impl Fetcher {
             late_attempts: Locks::default(),
             requested_parts: Locks::default(),
             outdated_outlines: RecentFindings::default(),
-            wrong_digests: WrongDigests::default(),
             split_connections: SplitConnections::default(),
             sampled_files: Mutex::default(),
             pending_copies: PendingCopies::default(),

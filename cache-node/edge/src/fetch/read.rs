@@ -7,6 +7,7 @@
 //! 3. The attempt's result is classified.
 //! 4. Records and pins are updated with what the result reveals about guest access.
 //! 5. After a *lapse*, such as an origin failure, the first applicable fallback replaces the result.
+//! 6. Content with a digest that passes through is verified, and so is any range after a mismatch.
 //!
 //! Invariant: no module that this file calls may call back into it.
 
@@ -17,6 +18,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use http::Method;
+use http::header::{IF_RANGE, RANGE};
 use shoal_http::pins::responses::OriginLapse;
 
 use super::Fetcher;
@@ -25,10 +27,10 @@ use super::outage::deadline::Awaited;
 use super::outage::lapse::{classify, read_status};
 use super::public::records::RequestArrival;
 use super::request::grant::Authorization;
-use super::request::types::{FetchRequest, Result};
+use super::request::types::{Extent, FetchRequest, Result};
 use super::response::fetched::Fetched;
 use super::sources::verify;
-use super::sources::wrong_digests::guard_oversized;
+use super::sources::wrong_digests::{await_verification, list_unverified_digests};
 
 /// How long an attempt goes on after its client has got a fallback. Meanwhile, further requests with
 /// the same identity wait for its probe.
@@ -40,25 +42,43 @@ impl Fetcher {
     /// # Errors
     /// When the origin is needed and gives no usable response, and no fallback applies.
     pub async fn get(&self, request: FetchRequest) -> Result<Fetched> {
-        let site = Arc::clone(&request.site);
-        let policy = Arc::clone(&request.policy);
-        let key = request.key;
-        let has_body = request.method == Method::GET;
-        let fetched = match request.own_url.clone() {
-            Some(own) => {
-                own.set_answered(false);
-                let by_key = on_heap(|| self.get_or_fall_back(request.clone())).await?;
-                on_heap(|| self.repeat_with_own_url(&request, &own, by_key)).await?
-            }
-            None => self.get_or_fall_back(request).await?,
+        if request.policy.verifies_headers && request.method == Method::GET {
+            return on_heap(|| self.get_verified(request)).await;
+        }
+        self.get_for_url(request).await
+    }
+
+    /// Verifies a response that passes through. After a mismatch, a range waits until the whole is verified.
+    async fn get_verified(&self, request: FetchRequest) -> Result<Fetched> {
+        let site = &request.site;
+        let fetched = on_heap(|| self.get_for_url(request.clone())).await?;
+        let digests = list_unverified_digests(&request, &fetched);
+        if !self.inner.has_recent_mismatch(site, &digests).await {
+            let Fetched::Pass(mut response) = fetched else { return Ok(fetched) };
+            response = verify::verify_passed(site, &request.policy, response);
+            response.body = self.inner.watch_for_mismatch(&request, response.body);
+            return Ok(Fetched::Pass(response));
+        }
+        if matches!(fetched, Fetched::Object(_)) || request.has_signed_conditions() {
+            return await_verification(fetched, site).await;
+        }
+        // The range holds a permit of the budget.
+        drop(fetched);
+        let mut whole = FetchRequest { range: None, extent: Extent::Whole, ..request.clone() };
+        whole.interims = None;
+        for name in [RANGE, IF_RANGE] {
+            whole.conditions.remove(name);
+        }
+        await_verification(on_heap(|| self.get_for_url(whole)).await?, site).await
+    }
+
+    async fn get_for_url(&self, request: FetchRequest) -> Result<Fetched> {
+        let Some(own) = request.own_url.clone() else {
+            return self.get_or_fall_back(request).await;
         };
-        Ok(match fetched {
-            Fetched::Pass(response) if has_body => {
-                let response = verify::verify_passed(&site, &policy, response);
-                Fetched::Pass(guard_oversized(&self.inner, &site, key, response)?)
-            }
-            fetched => fetched,
-        })
+        own.set_answered(false);
+        let by_key = on_heap(|| self.get_or_fall_back(request.clone())).await?;
+        on_heap(|| self.repeat_with_own_url(&request, &own, by_key)).await
     }
 
     async fn get_or_fall_back(&self, mut request: FetchRequest) -> Result<Fetched> {

@@ -55,7 +55,7 @@ struct Decoding {
 
 impl Decoding {
     async fn next(&mut self) -> Result<Option<Bytes>, BodyError> {
-        let damaged = |error| BodyError(format!("the origin's gzip is damaged: {error}"));
+        let damaged = |error| BodyError::Broken(format!("the origin's gzip is damaged: {error}"));
         while let Some(decoder) = &mut self.decoder {
             while !self.encoded.is_empty() && decoder.get_ref().len() < PIECE_BYTES {
                 let step = self.encoded.len().min(STEP_BYTES_MAX);

@@ -276,7 +276,7 @@ async fn incomplete_body_ends_in_an_error() {
         let found = collect(rig.send_to(&site, "GET", None).await).await;
         match (found, outcome) {
             (Ok(text), Ok(expected)) => assert_eq!(text, expected, "{answer}"),
-            (Err(BodyError(reason)), Err(part)) => assert!(reason.contains(part), "{reason}"),
+            (Err(error), Err(part)) => assert!(error.to_string().contains(part), "{error}"),
             (found, _) => panic!("{answer}: {found:?}"),
         }
         let failed = u64::from(outcome.is_err());

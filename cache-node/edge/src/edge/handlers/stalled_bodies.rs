@@ -62,7 +62,7 @@ impl Stream for StallGuardedBody {
             this.slow.mark(mark.clone());
         }
         let reason = format!("nothing arrived for {} ms", this.silence.limit.as_millis());
-        Poll::Ready(Some(Err(BodyError(reason))))
+        Poll::Ready(Some(Err(BodyError::Broken(reason))))
     }
 }
 

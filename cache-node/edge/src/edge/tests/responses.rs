@@ -223,7 +223,7 @@ async fn echo(request: Request<Incoming>) -> Response<TestBody> {
     if matches!(method, Method::GET | Method::HEAD) && request.uri().path() != "/echo" {
         return response.header("cache-control", "max-age=60").body(text("stored")).unwrap();
     }
-    let body = request.into_body().map_err(|error| crate::fetch::BodyError(error.to_string()));
+    let body = request.into_body().map_err(crate::fetch::BodyError::new);
     response.header("x-method", method.as_str()).body(body.boxed_unsync()).unwrap()
 }
 

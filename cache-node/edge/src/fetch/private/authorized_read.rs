@@ -208,10 +208,6 @@ impl Fetcher {
             Err(FetchError::NotCached) if !request.client.only_if_cached => {
                 return Ok(Err(unserved));
             }
-            // The client's own request would get the range unverified.
-            Err(error @ FetchError::Origin(_)) if self.inner.wrong_digests.restricts(&read) => {
-                return Err(error);
-            }
             // These errors may be specific to the client whose fill this request waited for.
             Err(
                 FetchError::OtherVersion { .. } | FetchError::Origin(OriginError::Malformed { .. }),

@@ -126,14 +126,7 @@ fn with_body(head: ObjectHead, body: Bytes) -> Fetched {
     let tier = ResponseSource::Memory;
     let lookup = Lookup::Hit;
     let body = BodySource::Whole(body);
-    Fetched::Object(FetchedObject {
-        head: head.into(),
-        tier,
-        lookup,
-        body,
-        parts: None,
-        grown_range: None,
-    })
+    Fetched::Object(FetchedObject::from_source(head.into(), tier, lookup, body))
 }
 
 fn without_body(head: ObjectHead) -> Fetched {

@@ -58,15 +58,13 @@ impl SampledFiles {
 }
 
 impl OriginFill<'_> {
-    /// Requests the whole file instead of the client's range, if enough ranges have passed through,
-    /// or if the range must be verified.
+    /// Requests the whole file instead of the client's range, if enough ranges have passed through.
     pub(crate) fn widen_sampled_range(&mut self) -> bool {
         if self.job.request.range.is_none() || !self.job.request.policy.verifies_headers {
             return false;
         }
         let length = self.job.inner.sampled_files.lock().find_length(&self.job.key());
-        let is_whole = self.job.inner.wrong_digests.restricts(&self.job.request)
-            || length.is_some_and(|length| self.decide_whole(length));
+        let is_whole = length.is_some_and(|length| self.decide_whole(length));
         if is_whole {
             self.job.request.extent = Extent::Whole;
         }

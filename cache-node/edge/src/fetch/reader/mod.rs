@@ -154,7 +154,7 @@ impl ChunkReader {
         } else {
             BodySource::Stored(Box::new(move |range, parts| Arc::clone(&self).stream(range, parts)))
         };
-        FetchedObject { head, tier, lookup, body, parts: None, grown_range: None }
+        FetchedObject::from_source(head, tier, lookup, body)
     }
 }
 
@@ -179,8 +179,9 @@ impl FoundObject {
                     Arc::make_mut(&mut head).length = Some(stored.manifest().length());
                 }
                 let lookup = if live.is_storing() { lookup } else { Lookup::NotStored };
+                let growing = Some(Arc::clone(&live));
                 let body = move |range| stream_from_fill(live.clone(), range);
-                return FetchedObject::new(head, tier, lookup, body);
+                return FetchedObject { growing, ..FetchedObject::new(head, tier, lookup, body) };
             }
         };
         ChunkReader::new(inner, request, source, repairs_damage).into_response(self)

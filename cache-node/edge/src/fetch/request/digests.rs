@@ -9,10 +9,6 @@ use shoal_http::upstream::RequestPolicy;
 use super::types::{BodyError, FetchRequest, OriginResponse};
 use crate::origin::OriginError;
 
-/// The error of a mismatch. Followers of all releases receive only this text, so it must not change.
-pub(crate) const WRONG_DIGEST: &str =
-    "the content does not have the digest that its URL or headers name";
-
 /// The digests that the whole body of such a response must have.
 pub(crate) fn expected_digests(
     policy: &RequestPolicy,
@@ -36,15 +32,14 @@ pub(crate) fn check_digests(
     let Some(expected) = digests.iter().find(|digest| found.as_ref() != *digest) else {
         return Ok(());
     };
-    let expected = HEXLOWER.encode(expected);
     let found = HEXLOWER.encode(found.as_ref());
     tracing::warn!(
         site,
-        expected,
+        expected = HEXLOWER.encode(expected),
         found,
         "the origin's body does not match the SHA-256 digest in its URL or headers; nothing is stored"
     );
-    Err(BodyError::new(WRONG_DIGEST))
+    Err(BodyError::WrongDigest(*expected))
 }
 
 impl FetchRequest {
@@ -59,7 +54,8 @@ impl FetchRequest {
             return Ok(());
         }
         let digests = expected_digests(&self.policy, response.status.as_u16(), &response.headers);
-        check_digests(&digests, self.site.name(), Context::new(&SHA256))
-            .map_err(|error| OriginError::Malformed { origin: self.site.origin(), reason: error.0 })
+        check_digests(&digests, self.site.name(), Context::new(&SHA256)).map_err(|error| {
+            OriginError::Malformed { origin: self.site.origin(), reason: error.to_string() }
+        })
     }
 }

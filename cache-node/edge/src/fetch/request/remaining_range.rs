@@ -148,7 +148,7 @@ impl ResumableBody {
             tracing::info!(%broken, at = self.rest.range.start, "requesting the rest of a body");
             tokio::time::sleep(pause).await;
             broken = match self.rest.request_again().await {
-                Err(reason) => BodyError(reason),
+                Err(reason) => BodyError::Broken(reason),
                 Ok(body) => {
                     self.body = body;
                     match self.body.next().await {

@@ -59,7 +59,7 @@ impl GrowingReader {
                 Some(LiveEnd::Done(_) | LiveEnd::Passed(_)) => {
                     return Err(BodyError::new("chunks are missing"));
                 }
-                Some(LiveEnd::Failed(reason)) => return Err(BodyError(reason)),
+                Some(LiveEnd::Failed(reason)) => return Err(BodyError::Broken(reason)),
                 None => {}
             }
             if self.watched.changed().await.is_err() {

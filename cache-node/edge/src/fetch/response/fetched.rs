@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use shoal_proto::ObjectHead;
+use shoal_swarm::Live;
 
 use crate::fetch::request::types::Lookup;
 use crate::metrics::ResponseSource;
@@ -35,6 +36,8 @@ pub struct FetchedObject {
     pub(crate) parts: Option<PartQueue>,
     /// The client's range, if it has arrived while the length is still unknown.
     pub(crate) grown_range: Option<Range<u64>>,
+    /// The object, if it was still growing when it was found.
+    pub(crate) growing: Option<Arc<Live>>,
 }
 
 /// Streams a range that another source has failed to send, or repeats that source's error.
@@ -54,8 +57,7 @@ pub(crate) enum BodySource {
 impl From<Hit> for FetchedObject {
     fn from(hit: Hit) -> Self {
         let head = hit.manifest().shared_head();
-        let body = BodySource::Whole(hit.body().clone());
-        Self { head, tier: hit.source(), lookup: Lookup::Hit, body, parts: None, grown_range: None }
+        Self::from_source(head, hit.source(), Lookup::Hit, BodySource::Whole(hit.body().clone()))
     }
 }
 
@@ -67,14 +69,16 @@ impl FetchedObject {
         lookup: Lookup,
         body: impl Fn(Option<Range<u64>>) -> BodyStream + Send + Sync + 'static,
     ) -> Self {
-        Self {
-            head,
-            tier,
-            lookup,
-            body: BodySource::Streams(Box::new(body)),
-            parts: None,
-            grown_range: None,
-        }
+        Self::from_source(head, tier, lookup, BodySource::Streams(Box::new(body)))
+    }
+
+    pub(crate) fn from_source(
+        head: Arc<ObjectHead>,
+        tier: ResponseSource,
+        lookup: Lookup,
+        body: BodySource,
+    ) -> Self {
+        Self { head, tier, lookup, body, parts: None, grown_range: None, growing: None }
     }
 
     /// The body, or the bytes of `range` (half open, within the length). A stream that ends early

@@ -79,6 +79,7 @@ impl FlightJob {
             0 => self.request.verified(body, live.head()),
             _ => on_heap(|| self.request.verify_rest(live, start, body)).await?,
         };
+        let body = self.inner.watch_for_mismatch(&self.request, body);
         self.write_body(live, body, start..u64::MAX).await
     }
 
@@ -107,7 +108,6 @@ impl FlightJob {
                     .into_step();
             }
             Err(reason) => {
-                self.inner.wrong_digests.note_failure(self.key(), &reason);
                 tracing::info!(reason, "a fill was interrupted");
                 return FlightEnd::aborted(&reason).into_step();
             }

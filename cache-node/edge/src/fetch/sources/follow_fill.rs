@@ -71,7 +71,6 @@ impl<'a> FillFollower<'a> {
                 self.continue_without_filler(&filler, &error.to_string())
             }
             Err(GatherError::FillFailed(reason, message)) => {
-                self.job.inner.wrong_digests.note_failure(self.job.key(), &message);
                 self.end_with_filler(&filler, reason, message)
             }
             Err(error) => handle_gather_error(self.job, error),

@@ -29,7 +29,7 @@
 //! | `purge_duties` | lets purges and writes reach the objects of flights |
 //! | `resume_fill` | completes an object whose filler was lost |
 //! | `wrong_digests` | keeps clients from resuming a download that had a wrong digest |
-//! | `recent_findings` | a short list of wrong or outdated objects |
+//! | `recent_findings` | a short list of outdated objects |
 //! | `replacement` | replaces an incomplete object that the origin has changed |
 //! | `verify` | compares bodies with their digests |
 

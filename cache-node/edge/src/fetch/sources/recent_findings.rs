@@ -1,4 +1,4 @@
-//! A short list of objects that this node has recently found to be wrong or outdated.
+//! A short list of objects that this node has recently found to be outdated.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};

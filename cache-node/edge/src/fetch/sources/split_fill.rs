@@ -117,7 +117,14 @@ impl FlightJob {
             offset: start,
             end: length,
         };
-        futures::try_join!(self.request.verify_growing(live, &fill.withheld), fill.run(first))?;
+        let verify = async {
+            let Err(error) = self.request.verify_growing(live, &fill.withheld).await else {
+                return Ok(());
+            };
+            self.inner.record_mismatch(&self.request, &error).await;
+            Err(error.to_string())
+        };
+        futures::try_join!(verify, fill.run(first))?;
         Ok(length)
     }
 

@@ -11,7 +11,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
+use http::StatusCode;
 use ring::digest::{Context, SHA256};
+use shoal_http::caching::parts;
 use shoal_http::message::digest::Sha256;
 use shoal_http::site::Site;
 use shoal_http::upstream::RequestPolicy;
@@ -70,13 +72,17 @@ fn verified_after(
     }))
 }
 
-/// Verifies the response to a `GET` that passes through.
+/// Verifies the response to a `GET` that passes through, also if it is a range of all bytes.
 pub(crate) fn verify_passed(
     site: &Site,
     policy: &RequestPolicy,
     response: OriginResponse,
 ) -> OriginResponse {
-    let digests = expected_digests(policy, response.status.as_u16(), &response.headers);
+    let is_all = response.status == StatusCode::PARTIAL_CONTENT
+        && parts::received_range(&response.headers, response.length)
+            .is_some_and(|(range, total)| range == (0..total));
+    let status = if is_all { StatusCode::OK } else { response.status };
+    let digests = expected_digests(policy, status.as_u16(), &response.headers);
     OriginResponse { body: verified(site, digests, response.body, response.length), ..response }
 }
 
@@ -123,7 +129,7 @@ impl FetchRequest {
         &self,
         live: &Live,
         withheld: &watch::Sender<Option<WithheldChunk>>,
-    ) -> Result<(), String> {
+    ) -> Result<(), BodyError> {
         let digests = self.list_digests(live.head());
         if digests.is_empty() {
             return Ok(());
@@ -147,14 +153,14 @@ impl FetchRequest {
                     position.advance(index);
                     read.push(read_when_arrived(live, withheld, index).await?);
                 }
-                Ok::<_, String>(read)
+                Ok::<_, BodyError>(read)
             };
             let (hashed, read) = tokio::join!(hashing, reading);
-            hash = hashed.map_err(|error| error.to_string())?;
+            hash = hashed.map_err(BodyError::new)?;
             batch = read?;
             live.note_work();
         }
-        check_digests(&digests, self.site.name(), hash).map_err(|error| error.to_string())?;
+        check_digests(&digests, self.site.name(), hash)?;
         withheld.send_replace(None);
         Ok(())
     }
@@ -164,7 +170,7 @@ async fn read_when_arrived(
     live: &Live,
     withheld: &watch::Sender<Option<WithheldChunk>>,
     index: u32,
-) -> Result<Bytes, String> {
+) -> Result<Bytes, BodyError> {
     let mut progress = live.watch();
     let mut offers = withheld.subscribe();
     while !live.has_chunk(index) {
@@ -174,14 +180,14 @@ async fn read_when_arrived(
             return Ok(data);
         }
         if live.end().is_some() {
-            return Err("the object ended before it was verified".to_owned());
+            return Err(BodyError::new("the object ended before it was verified"));
         }
         tokio::select! {
             _ = progress.changed() => {}
             _ = offers.changed() => {}
         }
     }
-    live.read_chunk(index).await.map_err(|error| error.to_string())
+    live.read_chunk(index).await.map_err(BodyError::new)
 }
 
 impl VerifyingBody {

@@ -35,12 +35,18 @@ pub(crate) type ReceivedBody = UnsyncBoxBody<Bytes, BoxError>;
 
 /// Why a body broke off.
 #[derive(Clone, Debug, thiserror::Error, PartialEq, Eq)]
-#[error("the body broke off: {0}")]
-pub struct BodyError(pub String);
+pub enum BodyError {
+    /// The connection, a peer or the disk has failed.
+    #[error("the body broke off: {0}")]
+    Broken(String),
+    /// The whole body does not have this SHA-256.
+    #[error("the content does not have the digest that its URL or headers name")]
+    WrongDigest([u8; 32]),
+}
 
 impl BodyError {
     pub(crate) fn new(reason: impl ToString) -> Self {
-        Self(reason.to_string())
+        Self::Broken(reason.to_string())
     }
 }
 
@@ -129,7 +135,7 @@ impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> Stream for IncomingBo
             }
         };
         this.body = None;
-        Poll::Ready(broken.map(|reason| Err(BodyError(reason))))
+        Poll::Ready(broken.map(|reason| Err(BodyError::Broken(reason))))
     }
 }
 
