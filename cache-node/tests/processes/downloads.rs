@@ -95,10 +95,6 @@ impl QuirkyOrigin {
             None => "HTTP/1.1 200 OK\r\n".to_owned(),
         };
         head.push_str("cache-control: max-age=3600\r\n");
-        if !self.pause.is_zero() {
-            // Tests with a slow origin count the bytes of one connection.
-            head.push_str("accept-ranges: none\r\n");
-        }
         if !self.untagged {
             head.push_str(&format!("etag: {tag}\r\n"));
         }

@@ -1,5 +1,6 @@
 //! Tests listing and cancelling prefetches, including through members that do not run them.
 
+use std::collections::BTreeSet;
 use std::io::Write;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -19,25 +20,51 @@ const STOP_DEADLINE: Duration = Duration::from_secs(20);
 const PIECE: [u8; 16_384] = [7; 16_384];
 const PIECES: usize = 6_000;
 
-/// An origin whose responses take minutes, and the targets that it is sending.
-fn start_slow_origin() -> (ScriptedOrigin, Arc<Mutex<Vec<String>>>) {
-    let sending = Arc::new(Mutex::new(Vec::new()));
-    let shared = Arc::clone(&sending);
+/// What a slow origin has sent.
+#[derive(Default)]
+struct OriginTraffic {
+    /// The target of each running response.
+    running: Vec<String>,
+    /// The target and the number of each piece.
+    pieces: BTreeSet<(String, usize)>,
+    repeated_bytes: usize,
+}
+
+impl OriginTraffic {
+    fn list_targets(&self) -> BTreeSet<&str> {
+        self.running.iter().map(String::as_str).collect()
+    }
+}
+
+/// An origin whose responses take minutes, so that fills split.
+fn start_slow_origin() -> (ScriptedOrigin, Arc<Mutex<OriginTraffic>>) {
+    let traffic = Arc::new(Mutex::new(OriginTraffic::default()));
+    let shared = Arc::clone(&traffic);
     let origin = ScriptedOrigin::start(move |request, out| {
-        let lines = format!(
-            "ETag: \"1\"\r\nAccept-Ranges: none\r\nContent-Length: {}",
-            PIECES * PIECE.len()
-        );
-        write!(out, "HTTP/1.1 200 OK\r\nCache-Control: max-age=600\r\n{lines}\r\n\r\n")?;
-        shared.lock().unwrap().push(request.target.clone());
-        let sent = (0..PIECES).try_for_each(|_| {
+        let length = PIECES * PIECE.len();
+        let (first, last) = request.range.unwrap_or((0, length));
+        let end = last.min(length - 1) + 1;
+        let status = match request.range {
+            Some(_) => format!("206 Part\r\nContent-Range: bytes {first}-{}/{length}", end - 1),
+            None => "200 OK".to_owned(),
+        };
+        let lines = format!("ETag: \"1\"\r\nContent-Length: {}", end - first);
+        write!(out, "HTTP/1.1 {status}\r\nCache-Control: max-age=600\r\n{lines}\r\n\r\n")?;
+        shared.lock().unwrap().running.push(request.target.clone());
+        let sent = (first / PIECE.len()..end / PIECE.len()).try_for_each(|number| {
             thread::sleep(Duration::from_millis(30));
-            out.write_all(&PIECE)
+            out.write_all(&PIECE)?;
+            let mut traffic = shared.lock().unwrap();
+            if !traffic.pieces.insert((request.target.clone(), number)) {
+                traffic.repeated_bytes += PIECE.len();
+            }
+            Ok(())
         });
-        shared.lock().unwrap().retain(|target| *target != request.target);
-        sent.map(|()| AfterReply::Close)
+        let running = &mut shared.lock().unwrap().running;
+        running.swap_remove(running.iter().position(|it| *it == request.target).unwrap());
+        sent.map(|()| AfterReply::Keep)
     });
-    (origin, sending)
+    (origin, traffic)
 }
 
 fn run_json(cluster: &Cluster, member: &str, arguments: &[&str]) -> Value {
@@ -56,14 +83,17 @@ fn start_prefetch(cluster: &Cluster, urls: &[String], log: &str) -> Process {
 fn a_cancelled_prefetch_stops_the_downloads_that_no_client_reads() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
-    let (origin, sending) = start_slow_origin();
+    let (origin, traffic) = start_slow_origin();
     let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, 2);
     let cluster = setup.flags(&["--site", "digests=true", "--store-budget", "1GiB"]).start();
     let layer = format!("/v2/app/blobs/sha256:{}", "ab".repeat(32));
     let targets = ["/unread?token=secret", "/read", &layer];
     let urls = targets.map(|target| format!("{}{target}", cluster.edge_url(0)));
     let mut command = start_prefetch(&cluster, &urls, "interrupted.log");
-    until("the downloads run", DEADLINE, || (sending.lock().unwrap().len() == 3).then_some(()));
+    until("the downloads run, and have split", DEADLINE, || {
+        let traffic = traffic.lock().unwrap();
+        (traffic.list_targets().len() == 3 && traffic.running.len() > 3).then_some(())
+    });
     let received = Arc::new(AtomicUsize::new(0));
     let leaves = Arc::new(AtomicBool::new(false));
     let mut client = cluster.edge(1);
@@ -91,13 +121,15 @@ fn a_cancelled_prefetch_stops_the_downloads_that_no_client_reads() {
     assert!(table.contains("running") && table.contains("/unread?token=* and 2 more"), "{table}");
 
     assert_eq!(run_json(&cluster, "node-1", &["--cancel", id])["cancelled"], true);
-    let only_read = || (*sending.lock().unwrap() == ["/read"]).then_some(());
+    let only_read = || (traffic.lock().unwrap().list_targets() == ["/read"].into()).then_some(());
     until("the unread downloads end", STOP_DEADLINE, only_read);
     let wanted = received.load(Ordering::Relaxed) + 1_000_000;
     until("the client continues", DEADLINE, || {
         (received.load(Ordering::Relaxed) > wanted).then_some(())
     });
-    assert_eq!(origin.requests(), 3);
+    // A download that began again would repeat more.
+    let repeated_bytes = traffic.lock().unwrap().repeated_bytes;
+    assert!(repeated_bytes < 256 * 1024, "{repeated_bytes} bytes were sent twice");
     leaves.store(true, Ordering::Relaxed);
     reader.join().unwrap();
     assert_eq!(run_json(&cluster, "super-0", &["--cancel", id])["cancelled"], true);
@@ -109,7 +141,7 @@ fn a_cancelled_prefetch_stops_the_downloads_that_no_client_reads() {
 fn a_token_lists_and_cancels_only_the_prefetches_that_it_covers() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
-    let (origin, sending) = start_slow_origin();
+    let (origin, traffic) = start_slow_origin();
     let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, 2);
     let cluster = setup.flags(&["--host", "a.test", "--store-budget", "1GiB"]).start();
     let site = cluster.add_site(origin.url());
@@ -139,7 +171,7 @@ fn a_token_lists_and_cancels_only_the_prefetches_that_it_covers() {
         ids.map(|id| format!("/v1/prefetch/{}", id.unwrap())).collect::<Vec<_>>()
     };
     let mut command = start_prefetch(&cluster, &[format!("http://{name}.test/a")], "waiting.log");
-    until("the download runs", DEADLINE, || (sending.lock().unwrap().len() == 1).then_some(()));
+    until("the download runs", DEADLINE, || traffic.lock().unwrap().running.first().map(drop));
     cluster.call("node-0", "POST", "/v1/prefetch", &json!({ "urls": ["http://a.test/b"] }));
     let own = json!({ "urls": [format!("http://{name}.test/own/c")] });
     assert_eq!(call("part", "POST", "/v1/prefetch", own).0, 200);

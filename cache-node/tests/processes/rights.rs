@@ -22,6 +22,8 @@ const MIB: usize = 1024 * 1024;
 const LENGTH: usize = 12 * MIB + 777;
 /// The extra origin traffic that is tolerated: 1% of the object.
 const OVERHEAD_BYTES_MAX: usize = LENGTH / 100;
+/// What a response that a fill has shortened may have in its connection's buffers.
+const IN_FLIGHT_BYTES_MAX: usize = MIB;
 const DEADLINE: Duration = Duration::from_secs(20);
 /// How long permissions are remembered.
 const REMEMBER: Duration = Duration::from_secs(3);
@@ -42,6 +44,8 @@ struct AuthenticatingOrigin {
     /// The pause before each response, in milliseconds. If it is set, bodies are slow too.
     pause_ms: AtomicU64,
     sent: AtomicUsize,
+    /// The responses with a slow body of several pieces.
+    slow_bodies: AtomicUsize,
 }
 
 impl AuthenticatingOrigin {
@@ -105,15 +109,17 @@ impl AuthenticatingOrigin {
             }
             _ => ("200 OK", String::new(), whole),
         };
-        // Tests with a slow origin count the bytes of one connection.
-        let single = if pause_ms > 0 { "Accept-Ranges: none\r\n" } else { "" };
         write!(
             out,
-            "HTTP/1.1 {status}\r\nCache-Control: {control}\r\nETag: {tag}\r\n{range}{single}\
+            "HTTP/1.1 {status}\r\nCache-Control: {control}\r\nETag: {tag}\r\n{range}\
              Content-Length: {}\r\n\r\n",
             bytes.len()
         )?;
         if !head {
+            if pause_ms > 0 && bytes.len() > 64 * 1024 {
+                self.slow_bodies.fetch_add(1, Ordering::Relaxed);
+                socket2::SockRef::from(&*out).set_send_buffer_size(32 * 1024)?;
+            }
             for piece in bytes.chunks(64 * 1024) {
                 if pause_ms > 0 {
                     thread::sleep(Duration::from_millis(5));
@@ -164,6 +170,14 @@ impl RightsFixture {
 
     fn sent(&self) -> usize {
         self.users.sent.load(Ordering::Relaxed)
+    }
+
+    /// Asserts that a slow origin has sent one copy, besides what was in flight when a fill split.
+    #[track_caller]
+    fn assert_one_copy(&self) {
+        let splits = self.users.slow_bodies.load(Ordering::Relaxed) - 1;
+        let most = LENGTH + OVERHEAD_BYTES_MAX + splits * IN_FLIGHT_BYTES_MAX;
+        assert!(self.sent() < most, "{} bytes after {splits} splits", self.sent());
     }
 
     fn count_requests(&self, target: &str) -> usize {
@@ -367,9 +381,9 @@ fn ranges_of_a_layer_cost_its_bytes_once() {
             });
         }
     });
-    assert!(scene.sent() < LENGTH + OVERHEAD_BYTES_MAX, "{}", scene.sent());
+    scene.assert_one_copy();
     assert!(read_part(site.edge(1), &blob, LENGTH - MIB, MIB) == whole[LENGTH - MIB..]);
-    assert!(scene.sent() < LENGTH + OVERHEAD_BYTES_MAX, "{}", scene.sent());
+    scene.assert_one_copy();
 }
 
 #[test]
@@ -382,5 +396,5 @@ fn a_resumed_download_is_not_fetched_again() {
     assert!(read_part(site.edge(0), &blob, 0, 5 * MIB) == whole[..5 * MIB]);
     thread::sleep(Duration::from_secs(4));
     assert!(read_part(site.edge(0), &blob, 5 * MIB, LENGTH - 5 * MIB) == whole[5 * MIB..]);
-    assert!(scene.sent() < LENGTH + OVERHEAD_BYTES_MAX, "{}", scene.sent());
+    scene.assert_one_copy();
 }
