@@ -4,8 +4,12 @@ use std::sync::atomic::Ordering;
 
 use serde_json::json;
 
-use super::{DEADLINE, LARGE, MIB, add_origin, assert_range, assert_whole, body, get_range};
-use crate::common::{share_cluster, until};
+use super::{
+    DEADLINE, LARGE, MIB, RangeBehaviour, RangeOrigin, add_origin, assert_range, assert_whole,
+    body, get_range,
+};
+use crate::common::{ClusterSetup, share_cluster, turn, until};
+use crate::publication::until_published;
 
 #[test]
 fn a_response_does_not_begin_with_parts_that_cannot_be_completed() {
@@ -28,5 +32,25 @@ fn a_response_does_not_begin_with_parts_that_cannot_be_completed() {
             assert_range(site, 0, MIB..LARGE, &new);
         }
         assert_range(site, 0, MIB..2 * MIB, &new);
+    }
+}
+
+#[test]
+fn old_parts_are_not_served_after_a_new_version_that_exceeds_the_store() {
+    const LENGTH: usize = 17 * MIB;
+    let _turn = turn();
+    let origin = RangeOrigin::start(RangeBehaviour::Correct, LENGTH);
+    let folder = tempfile::tempdir().unwrap();
+    let setup = ClusterSetup::new(folder.path(), origin.scripted.url()).members(1, 2);
+    let cluster = setup.flags(&["--store-budget", "16MiB"]).start();
+    let site = &cluster.add_site(origin.scripted.url());
+    assert_range(site, 0, 0..3 * MIB, &body(1, LENGTH));
+    // The peer keeps the old outline, since no new object replaces it.
+    until_published(&cluster, &site.url("/o"), 2, 2);
+    origin.version.store(2, Ordering::Relaxed);
+    let new = body(2, LENGTH);
+    assert_whole(site, 0, &new);
+    for part in 0..3 {
+        assert_range(site, 0, part * MIB..(part + 1) * MIB, &new);
     }
 }
