@@ -16,28 +16,12 @@ const RECEIVERS: [(&str, &str); 4] = [
     ("job", "FlightJob"),
     ("request", "FetchRequest"),
 ];
-/// Files that may use a higher layer, because they begin at the top again for another key.
-const RECURSIONS: [(&str, &str); 5] = [
-    // These start flights: for a cached error, a missing file, and a replaced object.
-    ("sources/failure.rs", "flight_steps"),
-    ("sources/individual.rs", "flight_steps"),
-    ("sources/replacement.rs", "flight_steps"),
-    // The response to a range is stored as parts, each of which is read like an object.
-    ("sources/from_origin.rs", "ranges"),
-    ("flight_steps.rs", "ranges"),
-];
 
 struct LayerFile<'a> {
     path: &'a str,
     /// The row in the table; higher layers come first.
     row: usize,
     code: String,
-}
-
-impl LayerFile<'_> {
-    fn may_recurse_into(&self, layer: &str) -> bool {
-        RECURSIONS.contains(&(&self.path[FOLDER.len()..], layer))
-    }
 }
 
 /// A method, with the type and the file that define it.
@@ -101,7 +85,7 @@ fn check_calls(
             // A single word may also be a method of a library.
             let is_meant = (name.contains('_') && counts.get(name) == Some(&1))
                 || find_receiver_type(&file.code, at) == Some(method.owner);
-            if is_meant && !file.may_recurse_into(first_word(&method.file.path[FOLDER.len()..])) {
+            if is_meant {
                 let line = line_of(&file.code, at);
                 let higher = method.file.path;
                 problems.push(format!("{}:{line}: calls {name} of the higher {higher}", file.path));
@@ -116,9 +100,7 @@ fn check_imports(file: &LayerFile<'_>, layers: &[&str]) -> Vec<String> {
     if !file.path[FOLDER.len()..].contains('/') {
         named.extend(list_words_after(&file.code, "super::"));
     }
-    let higher = named
-        .into_iter()
-        .filter(|(_, name)| layers[..file.row].contains(name) && !file.may_recurse_into(name));
+    let higher = named.into_iter().filter(|(_, name)| layers[..file.row].contains(name));
     higher
         .map(|(at, name)| {
             format!("{}:{}: imports the higher {name}", file.path, line_of(&file.code, at))

@@ -10,90 +10,30 @@
 
 use std::sync::Arc;
 
-use futures::FutureExt;
 use shoal_base::backoff::Backoff;
 use shoal_proto::wire::v1::follow_failed::Reason;
-use tokio::sync::watch;
 
-use super::FetcherState;
 use super::flights::end::FlightEnd;
-use super::flights::flight::{FlightOutcome, wait_for_outcome};
 use super::flights::holders::{ObjectHolders, RemoteFill};
 use super::flights::job::{FlightJob, FlightPurpose, FlightStep};
 use super::heap::on_heap;
-use super::ranges::outline::ChosenRange;
-use super::request::classified::ClassifiedResponse;
-use super::request::types::{FetchError, FetchRequest, OriginResponse};
+use super::request::types::FetchError;
 use super::sources::follow_fill::{FillFollower, UnsharedFills};
 use super::sources::from_origin::OriginFill;
 use super::sources::from_peers::{PeerPull, PullState};
+use super::sources::parts::outline::ChosenRange;
 use crate::directory::{AcquireOutcome, GrantedLease, Grantor, StaleHint};
-use crate::trace;
 
 /// Maximum sources that a flight tries before this node fetches from the origin without a lease.
 const SOURCES_MAX: u32 = 12;
 /// The pauses between a flight's sources.
 const SOURCE_BACKOFF: Backoff = Backoff::from_millis(20, 1_000);
 
-impl FetcherState {
-    /// Fetches an object for the store, unless a flight for it is under way.
-    pub(crate) fn start_flight(self: &Arc<Self>, name: &'static str, request: FetchRequest) {
-        if let (_, Some(flight)) = self.flights.join(request.key, true) {
-            FlightJob::new(self, request.in_background(), flight).spawn(name);
-        }
-    }
-
-    /// Starts a flight for a part contained in the result of `response`; returns `None` if one is
-    /// already running. A flight whose part was purged, or a lookup-only flight, is replaced.
-    pub(crate) fn start_part(
-        self: &Arc<Self>,
-        request: FetchRequest,
-        response: impl FnOnce() -> ClassifiedResponse,
-    ) -> Option<watch::Receiver<FlightOutcome>> {
-        let (mut outcome, mut flight) = self.flights.join(request.key, true);
-        let is_replaced =
-            || self.is_purged(&outcome.borrow()) || self.flights.is_lookup_only(&request.key);
-        if flight.is_none() && is_replaced() {
-            self.flights.abandon(&request.key, &outcome);
-            (outcome, flight) = self.flights.join(request.key, true);
-        }
-        let mut job = FlightJob::new(self, request, flight?);
-        *job.pending_response() = Some(response());
-        job.spawn("part");
-        Some(outcome)
-    }
-}
-
 impl FlightJob {
-    /// Runs the flight in a task of its own, so that it outlives the request that started it.
-    pub(crate) fn spawn(self, name: &'static str) {
-        let tasks = self.inner.tasks.clone();
-        // Boxed, because a flight may start other flights, which would make the future's type
-        // recursive.
-        tasks.spawn(name, trace::carried(self.run().boxed()));
-    }
-
-    /// Stores an origin response in a new task. Returns the outcome, and the response for this
-    /// client if it is not shared.
-    pub(crate) async fn store(
-        mut self,
-        answer: ClassifiedResponse,
-    ) -> (FlightOutcome, Option<OriginResponse>) {
-        let mut outcome = self.flight.subscribe();
-        *self.pending_response() = Some(answer);
-        let mut own = self.begin_serving();
-        self.spawn_fill();
-        let outcome = wait_for_outcome(&mut outcome).await;
-        (outcome, own.try_recv().ok())
-    }
-
-    fn spawn_fill(mut self) {
-        let tasks = self.inner.tasks.clone();
-        let fill = async move {
-            let last = FlightDriver::new(&mut self).fill(None).await;
-            self.finish(last).await;
-        };
-        tasks.spawn("flight", trace::carried(fill));
+    /// Stores the origin's response that the job already has, and ends the flight.
+    pub(super) async fn run_fill(mut self) {
+        let last = FlightDriver::new(&mut self).fill(None).await;
+        self.finish(last).await;
     }
 
     /// Runs the flight to its end.

@@ -3,7 +3,8 @@
 //!
 //! A module uses only those below it in this table, and the shared state from this file. That includes
 //! the methods which the modules add to [`Fetcher`] and to the state of a flight. The tidy test checks
-//! it, and lists the few places where a flight begins a read or a flight of another key.
+//! it. Where a flight starts a flight or a read of another key, it calls the three functions of
+//! `Recursion` in `flights/start.rs`.
 //!
 //! | module | purpose |
 //! |---|---|
@@ -19,7 +20,7 @@
 //! | `purges` | requests purges, and invalidates written URLs |
 //! | `by_key` | gives a key's response the form that its client wants |
 //! | `compressed` | compressed copies of stored responses |
-//! | `ranges` | large objects that are fetched and stored in parts |
+//! | `ranges` | answers range requests, and assembles large objects from their parts |
 //! | `reader` | streams the chunks of an object that was found |
 //! | `lookup` | the states of a request |
 //! | `flight_steps` | moves a flight from source to source |
@@ -93,13 +94,14 @@ use crate::tasks::Tasks;
 use crate::usage::NameRecords;
 use compressed::obtain::PendingCopies;
 use flights::flight::Flights;
+use flights::start::Recursion;
 use gate::pauses::ValidationPauses;
 use outage::challenges::Challenges;
 use private::authorization::SharedProbe;
 use public::check::PublicChecks;
-use ranges::sampled::SampledFiles;
 use request::permissions::Permissions;
 use request::sharing_history::SharingHistory;
+use sources::parts::sampled::SampledFiles;
 use sources::recent_findings::RecentFindings;
 use sources::split_fill::SplitConnections;
 
@@ -143,6 +145,7 @@ pub(crate) struct FetcherState {
     /// Locks that allow one cross-zone read per key on behalf of other nodes.
     relay_locks: Locks<shoal_proto::ObjectKey>,
     flights: Arc<Flights>,
+    recursion: Recursion,
     recent: Mutex<SharingHistory>,
     /// Locks that let only one reader at a time fetch an object's missing chunks.
     chunk_locks: Locks<ObjectId>,
@@ -198,6 +201,11 @@ impl Fetcher {
             sweeper: PurgeSweeper::new(parts.store.clone(), parts.directory.clone(), parts.secret),
             parts,
             flights: Arc::default(),
+            recursion: Recursion {
+                run_flight: |job| Box::pin(job.run()),
+                run_fill: |job| Box::pin(job.run_fill()),
+                read_parts: ranges::parts::read_filled_parts,
+            },
             recent: Mutex::default(),
             chunk_locks: Locks::default(),
             permissions: Permissions::default(),

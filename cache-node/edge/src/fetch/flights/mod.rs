@@ -2,8 +2,9 @@
 //!
 //! | module | purpose |
 //! |---|---|
-//! | `flight` | starts and joins flights |
+//! | `flight` | registers and joins flights |
 //! | `job` | the state of a flight, and the operations that all sources use |
+//! | `start` | starts the task of a flight |
 //! | `end` | describes the end of a flight |
 //! | `finish` | ends a flight |
 //! | `holders` | the nodes from which a flight can read |
@@ -15,3 +16,4 @@ pub(super) mod flight;
 pub(super) mod holders;
 pub(super) mod job;
 pub(super) mod priority;
+pub(super) mod start;

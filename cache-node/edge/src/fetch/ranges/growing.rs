@@ -9,9 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
-use http::header::{CONTENT_RANGE, RANGE};
-use http::{HeaderMap, Method};
-use shoal_http::caching::parts::PARTS_FROM_BYTES;
+use http::Method;
+use http::header::RANGE;
 use shoal_http::message::{hop, range};
 use shoal_proto::limits::UNKNOWN_LENGTH_BYTES_MAX;
 use shoal_swarm::{Live, LiveEnd};
@@ -66,15 +65,6 @@ impl FetchRequest {
     pub(crate) fn find_growing_range(&self, live: &Live) -> Option<Range<u64>> {
         let range = range::parse_single(self.range.as_ref()?.as_bytes())?;
         (live.head().status == 200 && range != (0..u64::MAX)).then_some(range)
-    }
-
-    /// Whether a `206` with these headers is from a small object that the origin is still writing.
-    /// Other clients can then share a request for all of it.
-    pub(crate) fn is_part_of_growing_segment(&self, response: &HeaderMap) -> bool {
-        let range = self.range.as_ref().and_then(|it| range::parse_single(it.as_bytes()));
-        range.is_some_and(|range| range.start < PARTS_FROM_BYTES)
-            && self.signed_range.is_none()
-            && response.get(CONTENT_RANGE).is_some_and(|it| it.as_bytes().ends_with(b"/*"))
     }
 
     /// Waits until the range has arrived, or the length is known.

@@ -13,7 +13,6 @@ use futures::future::{BoxFuture, FutureExt, join_all, ready};
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use http::Method;
 use parking_lot::Mutex;
-use shoal_http::caching::directives::RequestDirectives;
 use shoal_http::caching::parts::{self, ObjectPart};
 use shoal_http::config::options::InParts;
 use shoal_proto::ObjectHead;
@@ -22,12 +21,11 @@ use tokio::sync::watch;
 use crate::fetch::heap::on_heap;
 use crate::fetch::request::remaining_range::RemainingRange;
 use crate::fetch::request::types::{
-    ATTEMPTS_MAX, BodyError, BodyStream, Extent, FetchError, FetchRequest, Lookup, ReadProgress,
-    Result,
+    ATTEMPTS_MAX, BodyError, BodyStream, FetchError, FetchRequest, Lookup, ReadProgress, Result,
 };
 use crate::fetch::response::fetched::{Fetched, FetchedObject};
 use crate::fetch::response::found::{FoundObject, LookupResult};
-use crate::fetch::{FetchParts, Fetcher, FetcherState};
+use crate::fetch::{FetchParts, Fetcher};
 use crate::membership::placement;
 use crate::metrics::ResponseSource;
 use crate::trace;
@@ -53,25 +51,6 @@ impl FetchRequest {
     /// Whether the request may fetch the object anew if its parts are outdated.
     pub(crate) fn may_refetch(&self) -> bool {
         self.fallback.is_none() && self.signed_range.is_none() && !self.client.only_if_cached
-    }
-
-    /// A request for one part of the object.
-    pub(crate) fn for_part(
-        &self,
-        inner: &FetcherState,
-        part: ObjectPart,
-        reads: Option<ReadProgress>,
-    ) -> Self {
-        let only_if_cached = self.client.only_if_cached;
-        Self {
-            key: part.key(&inner.secret, &self.key),
-            range: None,
-            extent: Extent::Part { part: Arc::new(part), reads },
-            avoid: None,
-            // The client's other directives were applied to the outline.
-            client: RequestDirectives { only_if_cached, ..RequestDirectives::default() },
-            ..self.clone().without_client().with_method(Method::GET)
-        }
     }
 }
 
@@ -146,6 +125,22 @@ impl Fetcher {
         };
         Ok(Fetched::Object(FetchedObject::new(head, tier, lookup, body)))
     }
+}
+
+/// Streams `range` of the object of `rest` from its parts, which one response is filling. Implements
+/// [`Recursion::read_parts`](crate::fetch::flights::start::Recursion::read_parts).
+pub(crate) fn read_filled_parts(
+    rest: RemainingRange,
+    range: Range<u64>,
+    current_part: Arc<watch::Sender<u32>>,
+) -> BodyStream {
+    let RemainingRange { inner, request, whole, .. } = rest;
+    let assembly = Assembly {
+        current_part,
+        is_filled_together: false,
+        ..Assembly::new(&Fetcher { inner }, &request, Arc::new(whole))
+    };
+    assembly.stream(range)
 }
 
 impl Assembly {

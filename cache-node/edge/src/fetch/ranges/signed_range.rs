@@ -27,7 +27,6 @@ use shoal_http::rights::validator;
 use shoal_http::upstream::AllowedConditions;
 use shoal_proto::ObjectHead;
 
-use super::outline::store_parts;
 use super::parts::{Assembly, PARTS_AHEAD};
 use crate::clock;
 use crate::fetch::Fetcher;
@@ -38,6 +37,7 @@ use crate::fetch::request::remaining_range::RemainingRange;
 use crate::fetch::request::types::{FetchRequest, Lookup, OriginResponse, Result};
 use crate::fetch::response::fetched::{Fetched, FetchedObject};
 use crate::fetch::response::found::FoundObject;
+use crate::fetch::sources::parts::outline::store_parts;
 
 /// Most parts of a range that are looked up on other nodes before the origin is asked to confirm
 /// them. If a later one is missing, the origin sends the whole range again.

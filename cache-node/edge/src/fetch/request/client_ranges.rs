@@ -1,16 +1,22 @@
 //! The ranges that a client requests, and the repetition of a range that its signature covers.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use futures::{StreamExt, stream};
+use http::header::CONTENT_RANGE;
 use http::{HeaderMap, Method, StatusCode};
-use shoal_http::caching::parts;
+use shoal_http::caching::directives::RequestDirectives;
+use shoal_http::caching::parts::{self, ObjectPart, PARTS_FROM_BYTES};
 use shoal_http::message::range;
 use shoal_http::message::resume::{Continuation, is_transient};
 use shoal_http::upstream::AllowedConditions;
 
 use super::remaining_range::RemainingRange;
-use super::types::{BodyError, BodyStream, FetchError, FetchRequest, OriginResponse, Result};
+use super::types::{
+    BodyError, BodyStream, Extent, FetchError, FetchRequest, OriginResponse, ReadProgress, Result,
+};
+use crate::fetch::FetcherState;
 
 impl FetchRequest {
     /// The ranges that the client wants of an object of that length; `None` for the whole.
@@ -36,6 +42,34 @@ impl FetchRequest {
             && response.status == StatusCode::PARTIAL_CONTENT
             && parts::received_range(&response.headers, response.length).is_some()
             && !self.has_digest(&response.headers)
+    }
+
+    /// Whether a `206` with these headers is from a small object that the origin is still writing.
+    /// Other clients can then share a request for all of it.
+    pub(crate) fn is_part_of_growing_segment(&self, response: &HeaderMap) -> bool {
+        let range = self.range.as_ref().and_then(|it| range::parse_single(it.as_bytes()));
+        range.is_some_and(|range| range.start < PARTS_FROM_BYTES)
+            && self.signed_range.is_none()
+            && response.get(CONTENT_RANGE).is_some_and(|it| it.as_bytes().ends_with(b"/*"))
+    }
+
+    /// A request for one part of the object.
+    pub(crate) fn for_part(
+        &self,
+        inner: &FetcherState,
+        part: ObjectPart,
+        reads: Option<ReadProgress>,
+    ) -> Self {
+        let only_if_cached = self.client.only_if_cached;
+        Self {
+            key: part.key(&inner.secret, &self.key),
+            range: None,
+            extent: Extent::Part { part: Arc::new(part), reads },
+            avoid: None,
+            // The client's other directives were applied to the outline.
+            client: RequestDirectives { only_if_cached, ..RequestDirectives::default() },
+            ..self.clone().without_client().with_method(Method::GET)
+        }
     }
 }
 

@@ -14,13 +14,13 @@ use shoal_proto::manifest::chunk_size_for;
 use shoal_proto::wire::v1::follow_failed::Reason;
 
 use super::from_peers::PullState;
+use super::parts::outline::ChosenRange;
 use crate::clock;
 use crate::directory::GrantedLease;
 use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::flight::FlightOutcome;
 use crate::fetch::flights::job::{FlightJob, FlightStep};
 use crate::fetch::heap::on_heap;
-use crate::fetch::ranges::outline::ChosenRange;
 use crate::fetch::request::classified::ClassifiedResponse;
 use crate::fetch::request::sharing_history::Sharing;
 use crate::fetch::request::types::{FetchError, OriginResponse};

@@ -17,6 +17,7 @@
 //! | `copies` | when a fill is copied, and how a flight takes a copy |
 //! | `to_owner` | publishes objects, and stores small ones on other nodes |
 //! | `from_origin` | the origin |
+//! | `parts` | the origin's responses to ranges, which are stored as parts |
 //! | `guest_fill` | requests without the client's credentials, for the site's lifetimes |
 //! | `validate` | asks the origin whether an object is still current |
 //! | `individual` | requests that cannot share a response |
@@ -46,6 +47,7 @@ pub(super) mod guest_fill;
 mod home_nodes;
 pub(super) mod individual;
 pub(super) mod own_url;
+pub(super) mod parts;
 pub(super) mod purge_duties;
 mod receive;
 pub(super) mod recent_findings;

@@ -7,9 +7,8 @@ use shoal_http::keys::label;
 use shoal_http::site::Site;
 use shoal_proto::ObjectKey;
 
-use crate::directory::{FenceVerdict, Grantor, ReportedFill, UrlPurge};
+use crate::directory::{Grantor, ReportedFill, UrlPurge};
 use crate::fetch::FetcherState;
-use crate::fetch::flights::flight::FlightOutcome;
 use crate::fetch::heap::on_heap;
 use crate::fetch::request::types::{BaseRequest, FetchRequest};
 
@@ -18,18 +17,6 @@ impl FetcherState {
     pub(crate) fn purge_target(&self, site: &Site, key: ObjectKey) -> UrlPurge {
         let variants = label::variants_label(&self.secret, site.name(), &key);
         UrlPurge { key, site: site.name().to_owned(), variants }
-    }
-
-    /// Whether a purge prevents a flight's object from serving a request that has just arrived.
-    pub(crate) fn is_purged(&self, outcome: &FlightOutcome) -> bool {
-        let FlightOutcome::Found(found) = outcome else { return false };
-        match self.directory.verdict(found.head()) {
-            FenceVerdict::Clear => false,
-            // Usable if the policy allows serving it stale, or if the origin confirmed it, which is
-            // required on a node that is cut off.
-            FenceVerdict::Stale => !found.is_stale() && self.directory.knows_all_purges(),
-            FenceVerdict::Gone => true,
-        }
     }
 
     /// Reports a response that is about to be stored, so that writes to its URL can invalidate it.

@@ -21,9 +21,7 @@ use shoal_proto::wire::v1::follow_failed::Reason;
 use tokio::sync::{OwnedMutexGuard, watch};
 
 use super::partial_parts::store_cuts;
-use super::parts::Assembly;
 use super::range_fill::{PartSource, RESERVED_PARTS, RangeFill};
-use crate::fetch::Fetcher;
 use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::job::FlightStep;
 use crate::fetch::gate::commit::NewObject;
@@ -470,11 +468,6 @@ async fn split_into_parts(rest: &RemainingRange, classified: ClassifiedResponse)
     let (before, after) = range_fill.take_borders();
     let complete = range_fill.complete();
     range_fill.start().await;
-    let RemainingRange { inner, request, whole, .. } = rest.clone();
-    let whole = Assembly {
-        current_part,
-        is_filled_together: false,
-        ..Assembly::new(&Fetcher { inner }, &request, Arc::new(whole))
-    };
-    Box::pin(before.chain(whole.stream(complete)).chain(after))
+    let parts = (rest.inner.recursion.read_parts)(rest.clone(), complete, current_part);
+    Box::pin(before.chain(parts).chain(after))
 }

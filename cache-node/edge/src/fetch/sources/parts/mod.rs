@@ -1,0 +1,13 @@
+//! Stores the origin's responses to range requests. The higher `ranges` reads what is stored here.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `outline` | decides what is stored of the response to a range |
+//! | `range_fill` | fills many parts from one response of the origin |
+//! | `partial_parts` | the ends of a signed range, which fill no whole part |
+//! | `sampled` | decides when ranges of a file with a digest fetch all of it |
+
+pub(crate) mod outline;
+mod partial_parts;
+pub(crate) mod range_fill;
+pub(crate) mod sampled;
