@@ -34,7 +34,7 @@ use crate::current::Current;
 use crate::directory::{FenceRule, Matcher};
 use crate::edge::TokenPurges;
 use crate::fetch::PurgeResult;
-use crate::pins::{open_description, redact_pin_name};
+use crate::pins::{decrypt_description, redact_pin_name};
 
 /// Most purges per call.
 const PURGES_MAX: usize = 1_000;
@@ -326,7 +326,7 @@ impl ContentCalls {
         let sealer = Sealer::new(self.secret.as_bytes());
         let sites = self.sites.get();
         let pins = serials.iter().filter_map(find).map(|record| {
-            let description = open_description(&sealer, &record);
+            let description = decrypt_description(&sealer, &record);
             let name = may_read.then(|| redact_pin_name(&sites, &record, &description.name));
             json!({ "id": description.id, "name": name })
         });

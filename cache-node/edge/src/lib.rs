@@ -3,11 +3,10 @@
 //! | module | purpose |
 //! |---|---|
 //! | [`edge`] | the HTTP server for clients |
-//! | [`fetch`] | the read path: store, peers, origin; start at `fetch/read.rs` |
+//! | [`fetch`] | the read path: store, peers, origin; start at `fetch/read.rs`. Pins are in `fetch/pins/` |
 //! | [`copies`] | plans and sends copies to other nodes |
 //! | [`history`] | sends purges and changes to the cluster's history |
 //! | [`origin`] | the HTTP client for origins |
-//! | [`pin_capture`] | turns the response to a URL into the objects of a pin |
 //! | [`prefetch`] | fetches objects that no client has requested yet |
 //! | [`signed_url`] | creates and verifies the signatures of URLs |
 //! | [`sweeper`] | removes purged objects from the store |
@@ -21,7 +20,6 @@ pub mod edge;
 pub mod fetch;
 pub mod history;
 pub mod origin;
-pub mod pin_capture;
 pub mod prefetch;
 pub mod signed_url;
 pub mod sweeper;

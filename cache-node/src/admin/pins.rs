@@ -82,7 +82,7 @@ pub struct PinStatus {
     pub resolved: Option<String>,
     /// The state as of the last count of copies.
     pub state: PinState,
-    /// Stored objects, including those that only record an answer.
+    /// Stored objects, including those that have only headers.
     pub objects: u64,
     /// Body bytes of one copy.
     pub bytes: u64,

@@ -16,7 +16,7 @@ use shoal_proto::{NodeId, RpcError};
 use shoal_tier::pins::PinnedObject;
 use shoal_tier::pins::copies::{CopySurvey, KeeperCandidate, select_targets};
 
-use super::states::is_disconnected;
+use super::states::is_unserved;
 use super::{PinKeeper, TICK, sealing_key};
 use crate::clock;
 
@@ -24,10 +24,11 @@ use crate::clock;
 /// [`AUDIT_PAUSE_MAX`] while nothing changes.
 const AUDIT_PAUSE_MIN: Duration = Duration::from_millis(500);
 const AUDIT_PAUSE_MAX: Duration = Duration::from_secs(60);
-/// The pause is also at least this many times as long as the last audit took, up to its maximum.
+/// Audits use a bounded share of the time: the pause is at least this multiple of the last audit's
+/// duration, up to [`AUDIT_PAUSE_MAX`].
 const AUDIT_PAUSE_FACTOR: u32 = 10;
 /// How long the error of a failed build is listed.
-const FAILURE_KEPT: Duration = Duration::from_secs(3_600);
+const FAILURE_RETENTION: Duration = Duration::from_secs(3_600);
 
 /// An object of a pin whose copies are counted.
 #[derive(Clone, Copy)]
@@ -82,7 +83,7 @@ impl PinKeeper {
         candidates: &[KeeperCandidate],
         failed_since: &mut HashMap<u64, Instant>,
     ) -> Result<bool, RpcError> {
-        let records = self.list_own_audits(candidates);
+        let records = self.list_audited_pins(candidates);
         self.end_obsolete_builds(&records, failed_since).await?;
         let mut results = HashMap::new();
         let mut page = Vec::new();
@@ -101,27 +102,28 @@ impl PinKeeper {
         }
         self.audit_page(page, candidates, &mut results).await?;
         let mut has_changed = false;
-        let mut short_pins = 0_usize;
+        let mut degraded_pins = 0_usize;
         for record in &records {
             let Some(mut health) = results.get(&record.serial).copied() else { continue };
-            let checked = self.disconnected.lock().get(&record.serial).copied();
-            if checked.unwrap_or_else(|| is_disconnected(record)) {
+            let checked = self.unserved.lock().get(&record.serial).copied();
+            if checked.unwrap_or_else(|| is_unserved(record)) {
                 health.missing_objects = record.objects;
             }
             if record.health == Some(health) {
                 continue;
             }
-            short_pins += usize::from(health.copies_present < record.copies && !record.is_purged);
+            degraded_pins +=
+                usize::from(health.copies_present < record.copies && !record.is_purged);
             self.change(record.serial, 0, Change::Health(health)).await?;
             has_changed = true;
         }
-        if short_pins > 0 {
-            tracing::warn!(pins = short_pins, "pins have too few copies; see `shoal pins`");
+        if degraded_pins > 0 {
+            tracing::warn!(pins = degraded_pins, "pins have too few copies; see `shoal pins`");
         }
         Ok(has_changed)
     }
 
-    pub(super) fn list_own_audits(&self, candidates: &[KeeperCandidate]) -> Vec<Arc<PinRecord>> {
+    pub(super) fn list_audited_pins(&self, candidates: &[KeeperCandidate]) -> Vec<Arc<PinRecord>> {
         let me = self.parts.directory.node_id();
         let is_own = |record: &Arc<PinRecord>| {
             let up = candidates.iter().filter(|node| node.is_up);
@@ -148,7 +150,7 @@ impl PinKeeper {
                     .await?;
             } else if record.phase() == PinPhase::Failed {
                 let since = *failed_since.entry(record.serial).or_insert_with(clock::monotonic);
-                if clock::since(since) >= FAILURE_KEPT {
+                if clock::since(since) >= FAILURE_RETENTION {
                     self.change(record.serial, 0, Change::Remove(v1::PinMark {})).await?;
                 }
             }
@@ -220,8 +222,8 @@ impl PinKeeper {
         Ok(in_order.collect())
     }
 
-    /// Makes the holders of objects that lack copies keep and place them. Each object comes with
-    /// the targets that keep it, and is returned with its number of copies.
+    /// Asks the nodes that still cache these objects to protect them and to send the missing copies.
+    /// `lacking` has each object with its known keepers. Returns the new counts.
     async fn count_at_holders(
         &self,
         mut lacking: Vec<(AuditedObject, Vec<NodeId>)>,

@@ -21,7 +21,7 @@ use shoal_tier::pins::{PinnedObject, encode_page};
 use super::PinKeeper;
 use super::failure::PinBuildFailure;
 use super::quota::PinQuota;
-use crate::pin_capture::CapturedRequest;
+use crate::fetch::CapturedRequest;
 
 /// Most requests of one build that are fetched at the same time.
 const CONCURRENT_CAPTURES_MAX: usize = 16;
@@ -53,7 +53,8 @@ pub(super) struct CaptureContext<'a> {
     pub(super) login: Option<&'a CallerLogin>,
 }
 
-/// Marks a build as running in this process. Without the mark, the keeper fails the build.
+/// Registers a build as running in this process. If a record names this node as its builder and is
+/// not registered, the keeper marks it as failed.
 pub(super) struct BuildRegistration {
     pub(super) keeper: Arc<PinKeeper>,
     pub(super) serial: u64,
@@ -79,7 +80,7 @@ impl PinKeeper {
                 if let Err(error) = self.fail_build(serial, failure).await {
                     tracing::debug!(%error, "the failure of a pin was not recorded");
                 }
-                self.needs_sweep.store(true, Ordering::Relaxed);
+                self.needs_release.store(true, Ordering::Relaxed);
             }
         }
         if let Err(error) = self.parts.directory.update_pins().await {
@@ -211,7 +212,8 @@ impl PinKeeper {
             let captured = Box::pin(self.capturer.capture(request, resolved, login)).await;
             let CapturedRequest { objects, is_public } =
                 captured.map_err(|cause| failed(&cause))?;
-            // Nothing releases a captured object, so the lock is not needed for its protection.
+            // Once an object is in `captured`, nothing releases it, so it can be protected without
+            // the lock.
             let mut protection = self.protection.lock().await;
             let captured = protection.captured.entry(serial).or_default();
             captured.extend(objects.iter().map(|object| (object.key, object.bytes)));

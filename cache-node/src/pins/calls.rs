@@ -1,7 +1,7 @@
 //! The control calls under `/v1/pins`.
 //!
-//! Invariants: no response has the token of a URL. A new pin is checked completely, and its known size
-//! is reserved in the quota, before any content is fetched.
+//! Invariants: no response reveals a token in a URL. A new pin is checked completely, and its known
+//! size is reserved in the quota, before any content is fetched.
 
 use std::sync::Arc;
 
@@ -18,8 +18,8 @@ use super::build::PinBuild;
 use super::failure::quota_error;
 use super::quota::PinQuota;
 use super::site_changes::{SITE_CHANGED, choose_sample};
-use super::states::{PinGroup, derive_state, group_by_id, is_disconnected};
-use super::{PinKeeper, open_description, redact_pin_name, sealing_key};
+use super::states::{PinGroup, derive_state, group_by_id, is_unserved};
+use super::{PinKeeper, decrypt_description, redact_pin_name, sealing_key};
 use crate::admin::pins::{
     ID_BYTES_MAX, OutageReaders, PinList, PinProgress, PinState, PinStatus, SELECTOR_PREFIX,
     derive_selector, is_pin_id,
@@ -141,7 +141,7 @@ impl PinCalls {
         spec: &NameSpec,
         wanted: &v1::PinDescription,
     ) -> bool {
-        let v1::PinDescription { id, name, selection, .. } = self.open_description(record);
+        let v1::PinDescription { id, name, selection, .. } = self.decrypt_description(record);
         let has_selection = match selection.as_str() {
             "" => id == self.derive_id(spec, &name, &record.site),
             known => known == wanted.selection,
@@ -162,13 +162,13 @@ impl PinCalls {
         let objects = self.content.directory.read_pins(|pins| pins.objects(serial).to_vec());
         quota.check_pin(&objects.iter().map(|it| it.bytes).collect::<Vec<_>>(), copies as usize)?;
         let wanted = PinRecord { copies, ..record.clone() };
-        let relisting = self.keeper.begin_relisting(wanted, Some(quota.total_bytes())).await?;
+        let replacement = self.keeper.begin_replacement(wanted, Some(quota.total_bytes())).await?;
         tracing::info!(caller = call.caller(), serial, copies, "changing the copies of a pin");
         self.content.tasks.spawn_until_stopped(
             "pin-copies",
-            self.keeper.clone().run_relisting(relisting, objects),
+            self.keeper.clone().run_replacement(replacement, objects),
         );
-        calls::json(self.read_status(&self.open_description(record).id).await?)
+        calls::json(self.read_status(&self.decrypt_description(record).id).await?)
     }
 
     pub(crate) async fn list(self, _: ControlCall) -> CallResult {
@@ -267,7 +267,7 @@ impl PinCalls {
         let records: Vec<_> =
             self.content.directory.read_pins(|pins| pins.records().iter().cloned().collect());
         let is_wanted = |PinGroup { shown, .. }: &PinGroup<'_>| {
-            derive_selector(&self.open_description(shown).name) == call.name()
+            derive_selector(&self.decrypt_description(shown).name) == call.name()
                 && call.authorize(Target::Site(&shown.site)).is_ok()
         };
         let groups = group_by_id(records.iter().map(|record| &**record)).filter(is_wanted);
@@ -280,13 +280,13 @@ impl PinCalls {
         pins.pop().ok_or_else(|| unknown_pin_error(call.name()))
     }
 
-    fn open_description(&self, record: &PinRecord) -> v1::PinDescription {
-        open_description(&self.keeper.parts.sealer, record)
+    fn decrypt_description(&self, record: &PinRecord) -> v1::PinDescription {
+        decrypt_description(&self.keeper.parts.sealer, record)
     }
 
     fn describe(&self, PinGroup { shown, attempt }: PinGroup<'_>) -> PinStatus {
         let sealer = &self.keeper.parts.sealer;
-        let v1::PinDescription { id, name, resolved, .. } = self.open_description(shown);
+        let v1::PinDescription { id, name, resolved, .. } = self.decrypt_description(shown);
         let name = redact_pin_name(&self.content.sites.get(), shown, &name);
         let attempt_in = |phase| attempt.filter(|record| record.phase() == phase);
         let building = attempt_in(PinPhase::Building).map(|record| PinProgress {
@@ -298,11 +298,11 @@ impl PinCalls {
             let key = sealing_key(record.serial);
             sealer.open_message::<v1::PinFailure>(&key, &record.sealed_failure).unwrap_or_default()
         });
-        let is_automatic = attempt.is_some_and(|it| self.open_description(it).is_automatic);
+        let is_automatic = attempt.is_some_and(|it| self.decrypt_description(it).is_automatic);
         let lacks_room = !is_automatic && failure.as_ref().is_some_and(|it| it.lacks_room);
         let error = failure.map(|it| redact_message(&it.message));
         let (error, refetch_error) = if is_automatic { (None, error) } else { (error, None) };
-        let error = error.or_else(|| is_disconnected(shown).then(|| SITE_CHANGED.to_owned()));
+        let error = error.or_else(|| is_unserved(shown).then(|| SITE_CHANGED.to_owned()));
         let site = self.content.sites.get().get(&shown.site);
         let warning = site.as_ref().and_then(|site| self.keeper.refusals.find_warning(site, shown));
         let is_shared = site.is_some_and(|site| !site.origin_authorizes());

@@ -1,4 +1,5 @@
-//! PURE. Why a pin was not built. A lack of room is marked, since the operator then releases other pins.
+//! PURE. Why a pin was not built. A lack of room has its own flag, since the operator then releases
+//! other pins.
 
 use shoal_proto::limits::{PIN_QUOTA_REMEDY, PIN_QUOTA_RULE};
 

@@ -4,7 +4,7 @@
 //! # The life of a pin
 //!
 //! 1. **Build.** The node that receives the call expands the name into URLs ([`shoal_http::names`]), and
-//!    fetches each ([`shoal_edge::pin_capture`]). It stores a *pinned response* per URL, under a key of
+//!    fetches each ([`PinCapturer`]). It stores a *pinned response* per URL, under a key of
 //!    its own, so that newer versions cannot replace it. Some URLs also get *metadata*, from which
 //!    further responses are derived, such as the 404 of a file that a model lacks
 //!    ([`shoal_http::pins`]).
@@ -15,18 +15,40 @@
 //!    to the nodes that should have them, and releases its own only after they have confirmed theirs.
 //! 4. **Serve.** If the origin fails, is late or has deleted the content, the read path finds the request
 //!    in the mirror, checks that the client may read it, and gets the pinned response from a keeper
-//!    (`edge/src/fetch/pinned/`).
-//! 5. **Repair.** One node per pin, its *auditor*, counts the copies. It has missing ones sent again, and
-//!    fetches lost objects from the origin. If the index is lost, the newest mirror restores the pins.
+//!    (`edge/src/fetch/pins/`).
+//! 5. **Repair.** One node per pin, its *auditor*, counts the copies. It makes the keepers send
+//!    missing copies, and fetches lost objects from the origin. If the index is lost, the newest
+//!    mirror restores the pins.
 //! 6. **End.** After an unpin, the keepers release the objects, which stay cached. A purge deletes them,
-//!    and flags the pin as purged, so that a keeper that was absent does not serve it again.
+//!    and marks the pin as purged, so that a keeper that was absent does not serve it again.
+//!
+//! # Terms
+//!
+//! | term | meaning |
+//! |---|---|
+//! | record, page | the index has one record per pin, and lists the pin's objects in pages |
+//! | serial | the random number of a record. A replacement has the id of the old pin, and a new serial |
+//! | lookup key | the key by which a request finds its pinned response in the mirror |
+//! | guest | a client without credentials |
+//! | public, refused | guests could read all content at the build; the origin has refused a guest since |
+//! | open | every client may read the pin, because it was created with the outage readers `anyone` |
+//! | unserved | the pin has its objects, but its site was changed and no longer serves them |
+//!
+//! # Where the code is
+//!
+//! | folder under `cache-node/` | part |
+//! |---|---|
+//! | `http/src/pins/` | what is stored for a URL, and who may read it |
+//! | `tier/src/pins/` | the records in the index, the mirror, and the choice of keepers |
+//! | `edge/src/fetch/pins/` | captures and serves pinned responses |
+//! | `src/pins/` | the calls and background tasks of a node; see [Files](#files) |
 //!
 //! # Decisions
 //!
 //! - Keepers confirm copies to each other, because the index lists holders late and does not know which
 //!   copies are protected. That costs one query per page of objects and peer after the nodes change.
 //! - Derived responses are equivalent to the origin's, but not identical.
-//! - The super-node that commits a purge flags the pins, because an absent keeper cannot tell which
+//! - The super-node that commits a purge marks the pins, because an absent keeper cannot tell which
 //!   purges it has missed. Super-nodes therefore keep the labels of pinned objects in memory.
 //!
 //! # Files
@@ -42,15 +64,15 @@
 //! | `service` | answers other keepers |
 //! | `audit` | counts the copies of pins |
 //! | `verify` | verifies and repairs this node's copies on disk |
-//! | `relist` | replaces a pin by one of the same version |
+//! | `replace` | replaces a pin by one of the same version |
 //! | `refetch` | fetches what a pin has lost from its upstream |
 //! | `site_changes` | finds the pins that a changed site no longer serves |
-//! | `readers` | warns of pins that no client may pull |
+//! | `warnings` | warns of pins that no client may pull |
 //! | `restore` | adds the pins of a lost index to its successor |
 //! | `missed_purges` | learns of purges from other nodes while no super-node answers |
 //! | `failure` | PURE: why a pin was not built |
 //! | `quota` | PURE: whether a pin fits the nodes' shares of the quota |
-//! | `roster` | PURE: the nodes that may keep objects |
+//! | `candidates` | PURE: the nodes that may keep objects |
 //! | `states` | PURE: the state of a pin |
 //!
 //! Invariants: the store's protection flags are the only record of what a node keeps. A node
@@ -60,21 +82,21 @@
 mod audit;
 mod build;
 mod calls;
+mod candidates;
 mod failure;
 mod history;
 mod missed_purges;
 mod place;
 mod quota;
-mod readers;
 mod refetch;
-mod relist;
+mod replace;
 mod restore;
-mod roster;
 mod service;
 mod site_changes;
 mod states;
 mod verify;
 mod versions;
+mod warnings;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -94,15 +116,14 @@ use tokio::sync::Semaphore;
 
 use self::build::BuildRegistration;
 pub(crate) use self::calls::PinCalls;
+use self::candidates::KeeperCandidates;
 use self::failure::PinBuildFailure;
-use self::roster::KeeperRoster;
 use crate::admin::ControlError;
 use crate::admin::pins::PinCounts;
 use crate::clock;
 use crate::directory::Directory;
-use crate::fetch::Fetcher;
+use crate::fetch::{Fetcher, PinCapturer};
 use crate::metrics::PinMetrics;
-use crate::pin_capture::PinCapturer;
 use crate::rpc::Channels;
 use crate::store::Store;
 use crate::tasks::{Tasks, next_tick};
@@ -135,7 +156,7 @@ pub(crate) struct PinKeeperParts {
     pub(crate) metrics: PinMetrics,
 }
 
-/// What must change together with the store's protection flags.
+/// The state that must change under one lock with the store's protection flags.
 #[derive(Default)]
 struct ProtectionState {
     ledger: ReleaseLedger,
@@ -154,22 +175,23 @@ pub(crate) struct PinKeeper {
     parts: PinKeeperParts,
     capturer: PinCapturer,
     begun: Instant,
-    roster: Mutex<KeeperRoster>,
+    candidates: Mutex<KeeperCandidates>,
     protection: tokio::sync::Mutex<ProtectionState>,
-    /// Kept objects that lack copies, or whose release a concurrent confirmation has prevented.
+    /// Kept objects that must be placed again soon: they lack copies, or could not be released
+    /// because this node confirmed its copy to a peer meanwhile.
     unplaced: Mutex<HashSet<StoredVersion>>,
     /// The serials of the pins that this process builds, including waiting ones.
     builds: Mutex<HashSet<u64>>,
     build_turns: Semaphore,
     /// A build has ended, and may have left protected objects without a pin.
-    needs_sweep: AtomicBool,
+    needs_release: AtomicBool,
     /// Copies have changed, so the next audit does not wait.
     needs_audit: AtomicBool,
     /// This node drains, and the last pass found every kept object on other nodes.
     is_handed_off: AtomicBool,
     /// Per pin that this node audits and has checked: whether its site no longer serves it.
-    disconnected: Mutex<HashMap<u64, bool>>,
-    refusals: readers::GuestRefusals,
+    unserved: Mutex<HashMap<u64, bool>>,
+    refusals: warnings::GuestRefusals,
     counts: Mutex<PinCounts>,
 }
 
@@ -177,7 +199,7 @@ impl PinKeeper {
     /// Starts the keeper in `tasks`.
     pub(crate) fn start(parts: PinKeeperParts, tasks: &Tasks) -> Arc<Self> {
         let keeper = Arc::new(Self {
-            roster: Mutex::new(KeeperRoster::new(parts.repair_after)),
+            candidates: Mutex::new(KeeperCandidates::new(parts.repair_after)),
             capturer: PinCapturer::new(&parts.fetcher),
             parts,
             begun: clock::monotonic(),
@@ -185,18 +207,18 @@ impl PinKeeper {
             unplaced: Mutex::default(),
             builds: Mutex::default(),
             build_turns: Semaphore::new(CONCURRENT_BUILDS_MAX),
-            needs_sweep: AtomicBool::new(false),
+            needs_release: AtomicBool::new(false),
             needs_audit: AtomicBool::new(false),
             is_handed_off: AtomicBool::new(false),
-            disconnected: Mutex::default(),
-            refusals: readers::GuestRefusals::default(),
+            unserved: Mutex::default(),
+            refusals: warnings::GuestRefusals::default(),
             counts: Mutex::default(),
         });
         tasks.spawn_until_stopped("pins-follow", keeper.clone().follow_index());
         tasks.spawn_until_stopped("pins-place", keeper.clone().keep_placing());
         tasks.spawn_until_stopped("pins-audit", keeper.clone().keep_auditing());
         tasks.spawn_until_stopped("pins-verify", keeper.clone().keep_verifying());
-        tasks.spawn_until_stopped("pins-mend", keeper.clone().keep_mending());
+        tasks.spawn_until_stopped("pins-mend", keeper.clone().keep_repairing());
         tasks.spawn_until_stopped("pins-save", keeper.clone().keep_saving());
         tasks.spawn_until_stopped("pins-restore", keeper.clone().keep_restoring());
         tasks.spawn_until_stopped("pins-purges", keeper.clone().keep_learning_purges());
@@ -225,18 +247,18 @@ impl PinKeeper {
     }
 
     fn list_candidates(&self) -> Vec<KeeperCandidate> {
-        self.roster.lock().update(clock::since(self.begun), &self.parts.directory.view())
+        self.candidates.lock().update(clock::since(self.begun), &self.parts.directory.view())
     }
 
     /// Keeps the mirror, the metrics and the set of protected objects in line with the index.
     async fn follow_index(self: Arc<Self>) {
-        let mut swept_removals = None;
+        let mut released_removals = None;
         let mut counted_fingerprint = 0;
         loop {
             next_tick(TICK).await;
             let directory = &self.parts.directory;
             if directory.has_session_lease()
-                && let Err(error) = self.catch_up(&mut swept_removals).await
+                && let Err(error) = self.catch_up(&mut released_removals).await
             {
                 tracing::debug!(%error, "the pins were not updated");
             }
@@ -252,7 +274,8 @@ impl PinKeeper {
         }
     }
 
-    /// Keeps the mirror on disk up to date, also with refusals that no super-node has received.
+    /// Keeps the mirror on disk up to date, including refusals of guests that no super-node has
+    /// received.
     async fn keep_saving(self: Arc<Self>) {
         let mut pause = TICK;
         let mut was_saved = true;
@@ -269,19 +292,19 @@ impl PinKeeper {
         }
     }
 
-    async fn catch_up(&self, swept_removals: &mut Option<u64>) -> Result<(), RpcError> {
+    async fn catch_up(&self, released_removals: &mut Option<u64>) -> Result<(), RpcError> {
         let directory = &self.parts.directory;
         if !(directory.has_pins() || directory.are_pins_outdated() || self.keeps_objects()) {
             return Ok(());
         }
-        directory.report_guests().await?;
+        directory.report_guest_refusals().await?;
         if directory.are_pins_outdated() || !directory.read_pins(PinMirror::is_consistent) {
             directory.update_pins().await?;
         }
         directory.report_purged_pins().await?;
         let removals = Some(directory.read_pins(PinMirror::removals));
-        if self.needs_sweep.swap(false, Ordering::Relaxed) || removals != *swept_removals {
-            *swept_removals = if self.release_unpinned().await { removals } else { None };
+        if self.needs_release.swap(false, Ordering::Relaxed) || removals != *released_removals {
+            *released_removals = if self.release_unpinned().await { removals } else { None };
         }
         for serial in self.find_own_abandoned_builds() {
             self.fail_build(serial, "the node that built the pin was interrupted".into()).await?;
@@ -378,8 +401,8 @@ impl PinKeeper {
     }
 }
 
-/// Decrypts a pin's id and name; they are empty if another secret has sealed them.
-pub(crate) fn open_description(sealer: &Sealer, record: &PinRecord) -> v1::PinDescription {
+/// Decrypts a pin's id and name; they are empty if they were encrypted with another secret.
+pub(crate) fn decrypt_description(sealer: &Sealer, record: &PinRecord) -> v1::PinDescription {
     sealer.open_message(&sealing_key(record.serial), &record.sealed_description).unwrap_or_default()
 }
 

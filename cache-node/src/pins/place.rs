@@ -16,7 +16,7 @@ use shoal_proto::wire::v1::KeepPurpose;
 use shoal_proto::{NodeId, ObjectKey};
 use shoal_tier::pins::PinnedObject;
 use shoal_tier::pins::copies::{CopySurvey, KeeperCandidate, SurveyOutcome};
-use shoal_tier::pins::mirror::{PinDemand, PinMirror};
+use shoal_tier::pins::mirror::{PinMirror, RequiredCopies};
 
 use super::{PinKeeper, StoredVersion, TICK};
 use crate::clock;
@@ -30,12 +30,13 @@ const DRAIN_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 const PASS_PAUSE_FACTOR: u32 = 20;
 /// First pause between two surveys of objects whose copies are under way; doubled up to [`TICK`].
 const FIRST_PAUSE: Duration = Duration::from_millis(5);
-/// How long targets may make no progress before others replace them, besides the transfer's time.
+/// How long a target may make no progress, in addition to the expected transfer time, before another
+/// node replaces it.
 pub(super) const STALLED_AFTER: Duration = Duration::from_secs(30);
 /// A request for a copy is repeated after this time. The target ignores it while it still copies.
 const REQUEST_AGAIN_AFTER: Duration = Duration::from_secs(5);
 
-type SurveyedObject = (PinDemand, SurveyOutcome);
+type SurveyedObject = (RequiredCopies, SurveyOutcome);
 
 impl PinKeeper {
     /// Places all kept objects whenever the nodes change, and `unplaced` ones at once.
@@ -104,25 +105,25 @@ impl PinKeeper {
         let mut fewest = None;
         loop {
             let surveyed = self.survey_and_release(&objects, stalled).await;
-            let (settled, open): (Vec<_>, Vec<_>) =
+            let (settled, unsettled): (Vec<_>, Vec<_>) =
                 surveyed.into_iter().partition(|(_, outcome)| outcome.is_settled());
             let kept = settled.iter().filter(|(_, outcome)| !outcome.is_surplus);
             let elsewhere = kept.map(|(_, outcome)| outcome.kept_by.len());
             fewest = elsewhere.chain(fewest).min();
-            if open.is_empty() {
+            if unsettled.is_empty() {
                 return fewest;
             }
-            if open.len() < objects.len() {
+            if unsettled.len() < objects.len() {
                 wait.record_progress();
-            } else if wait.is_stalled(estimate_stall_timeout(&open)) {
+            } else if wait.is_stalled(estimate_stall_timeout(&unsettled)) {
                 let waited_for =
-                    open.iter().map(|(_, it)| it.wanted_by.iter().chain(&it.pending_at));
+                    unsettled.iter().map(|(_, it)| it.wanted_by.iter().chain(&it.pending_at));
                 stalled.extend(waited_for.flatten());
                 wait.record_progress();
                 tracing::warn!(nodes = ?stalled, "nodes take no copies of pinned objects");
             }
-            self.request_due_copies(&open, &mut requested).await;
-            objects = open.iter().map(|(it, _)| (it.pinned.key, it.pinned.object)).collect();
+            self.request_due_copies(&unsettled, &mut requested).await;
+            objects = unsettled.iter().map(|(it, _)| (it.pinned.key, it.pinned.object)).collect();
             wait.pause().await;
         }
     }
@@ -135,9 +136,11 @@ impl PinKeeper {
     ) -> Vec<SurveyedObject> {
         let directory = &self.parts.directory;
         let store = &self.parts.store;
-        let demands: Vec<PinDemand> = {
+        let requirements: Vec<RequiredCopies> = {
             let kept = objects.iter().filter(|(key, object)| store.is_protected(key, *object));
-            let find = |(key, it): &StoredVersion| directory.read_pins(|p| p.find_demand(key, *it));
+            let find = |(key, it): &StoredVersion| {
+                directory.read_pins(|p| p.find_required_copies(key, *it))
+            };
             kept.filter_map(find).collect()
         };
         let me = directory.node_id();
@@ -145,16 +148,16 @@ impl PinKeeper {
         let has_room = self.has_room_for_own_copies().await;
         let mut candidates = self.list_candidates();
         candidates.retain(|node| !stalled.contains(&node.id) && (node.id != me || has_room));
-        let begin = |PinDemand { pinned, copies, is_building }: &PinDemand| {
+        let begin = |RequiredCopies { pinned, copies, is_building }: &RequiredCopies| {
             (*pinned, CopySurvey::new(pinned.key, *copies, *is_building || is_draining, Some(me)))
         };
-        let surveys: Vec<_> = demands.iter().map(begin).collect();
-        let keys: Vec<_> = demands.iter().map(|demand| demand.pinned.key).collect();
+        let surveys: Vec<_> = requirements.iter().map(begin).collect();
+        let keys: Vec<_> = requirements.iter().map(|required| required.pinned.key).collect();
         let ticket = self.protection.lock().await.ledger.begin_survey(keys);
         let outcomes = self.run_surveys(surveys, &candidates, KeepPurpose::Place).await;
         let mut protection = self.protection.lock().await;
         let mut surplus = Vec::new();
-        for (PinDemand { pinned, .. }, outcome) in demands.iter().zip(&outcomes) {
+        for (RequiredCopies { pinned, .. }, outcome) in requirements.iter().zip(&outcomes) {
             let is_valid = protection.ledger.end_survey(&pinned.key, ticket);
             if is_valid && outcome.is_surplus && !protection.is_captured(&pinned.key) {
                 surplus.push((pinned.key, pinned.object));
@@ -163,10 +166,11 @@ impl PinKeeper {
             }
         }
         self.release(surplus).await;
-        demands.into_iter().zip(outcomes).collect()
+        requirements.into_iter().zip(outcomes).collect()
     }
 
-    /// Whether the kept objects fit into this node's quota, except those that builds are fetching.
+    /// Whether the kept objects fit into this node's quota. Objects that builds are still fetching do
+    /// not count.
     pub(super) async fn has_room_for_own_copies(&self) -> bool {
         let protection = self.protection.lock().await;
         let (mut bytes, mut objects) = self.parts.store.protected_usage();
@@ -208,11 +212,11 @@ impl PinKeeper {
 
     async fn request_due_copies(
         &self,
-        open: &[SurveyedObject],
+        unsettled: &[SurveyedObject],
         requested: &mut HashMap<(ObjectKey, NodeId), Instant>,
     ) {
         let mut due = Vec::new();
-        for (PinDemand { pinned, .. }, outcome) in open {
+        for (RequiredCopies { pinned, .. }, outcome) in unsettled {
             for node in &outcome.wanted_by {
                 let last = requested.get(&(pinned.key, *node));
                 if last.is_none_or(|at| clock::since(*at) >= REQUEST_AGAIN_AFTER) {
@@ -234,9 +238,9 @@ impl PinKeeper {
     }
 }
 
-/// PURE. How long the open objects may take before their targets count as stalled.
-fn estimate_stall_timeout(open: &[SurveyedObject]) -> Duration {
+/// PURE. How long the unsettled objects may take before their targets count as stalled.
+fn estimate_stall_timeout(unsettled: &[SurveyedObject]) -> Duration {
     let transfers =
-        open.iter().map(|(it, outcome)| it.pinned.bytes * outcome.wanted_by.len() as u64);
+        unsettled.iter().map(|(it, outcome)| it.pinned.bytes * outcome.wanted_by.len() as u64);
     STALLED_AFTER + estimate_transfer_time(transfers.sum())
 }

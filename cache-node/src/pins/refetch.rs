@@ -1,14 +1,14 @@
 //! Repairs a pin that has lost objects, because nodes were lost or another name was purged. The pin's
-//! auditor expands the name at the pinned digest or commit, and fetches only what is missing. A pin
-//! that a change of its site has closed, such as a new token, is fetched again as a whole.
+//! auditor expands the name at the pinned digest or commit, and fetches only what is missing. If a
+//! change of its site, such as a new token, has made a pin unserved, all of the pin is fetched again.
 //!
 //! Invariants: the pin keeps its version. A purge of the pin's own name is never undone: it removes the
 //! pinned response of the name's first URL, and a purged pin is repaired only while that response
 //! exists. The replacement pin includes it, so a concurrent purge makes the repair fail.
 //!
-//! Images share layers, and a purge cannot spare the pins of other names. A purge by the pin's digest or
-//! commit looks like that of another tag, so the content returns unless it is unpinned. Logins are not
-//! stored, so private content needs the site's credentials.
+//! Images share layers, and a purge cannot spare the pins of other names. A purge by the pin's digest
+//! or commit cannot be told from the purge of another tag, so the content is fetched again unless it
+//! is unpinned. Logins are not stored, so private content needs the site's credentials.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -21,10 +21,10 @@ use shoal_proto::{Manifest, ObjectHead, ObjectKey};
 use shoal_tier::pins::PinnedObject;
 
 use super::build::CaptureContext;
-use super::relist::PinRelisting;
+use super::replace::PinReplacement;
 use super::site_changes::SITE_CHANGED;
-use super::states::{derive_state, is_disconnected};
-use super::{PinCalls, open_description};
+use super::states::{derive_state, is_unserved};
+use super::{PinCalls, decrypt_description};
 use crate::admin::pins::PinState;
 use crate::clock;
 
@@ -50,7 +50,7 @@ struct RefetchPlan {
     /// The indexes of the requests that are fetched again.
     requests: Vec<usize>,
     /// The other surviving objects. The repeated requests return most of them again.
-    remains: Vec<PinnedObject>,
+    survivors: Vec<PinnedObject>,
     missing: Vec<PinnedObject>,
 }
 
@@ -59,7 +59,7 @@ impl PinCalls {
     pub(crate) async fn keep_refetching(self) {
         let mut retries: HashMap<u64, RefetchRetry> = HashMap::new();
         let is_damaged = |it: &Arc<PinRecord>| match derive_state(it) {
-            PinState::Purged => !is_disconnected(it),
+            PinState::Purged => !is_unserved(it),
             state => matches!(state, PinState::Lost),
         };
         loop {
@@ -72,15 +72,16 @@ impl PinCalls {
                 continue;
             }
             let candidates = self.keeper.list_candidates();
-            let mut records = self.keeper.list_own_audits(&candidates);
+            let mut records = self.keeper.list_audited_pins(&candidates);
             records.retain(is_damaged);
             let serials: HashSet<_> = records.iter().map(|record| record.serial).collect();
             retries.retain(|serial, _| serials.contains(serial));
-            let may_return = candidates.iter().any(|node| !node.is_up);
+            let has_absent_nodes = candidates.iter().any(|node| !node.is_up);
             for record in records {
                 let first = || RefetchRetry { since: clock::monotonic(), attempts: 0 };
                 let retry = retries.entry(record.serial).or_insert_with(first);
-                let waits_for_nodes = may_return && !record.is_purged && !is_disconnected(&record);
+                let waits_for_nodes =
+                    has_absent_nodes && !record.is_purged && !is_unserved(&record);
                 let pause = if waits_for_nodes {
                     ABSENCE_WAIT_MAX
                 } else {
@@ -99,7 +100,7 @@ impl PinCalls {
     async fn refetch(&self, record: &PinRecord) {
         let keeper = &self.keeper;
         let serial = record.serial;
-        let description = open_description(&keeper.parts.sealer, record);
+        let description = decrypt_description(&keeper.parts.sealer, record);
         // The first URL represents the whole content only if the pin has a digest or commit.
         if record.is_purged && description.resolved.is_empty() {
             return;
@@ -109,34 +110,34 @@ impl PinCalls {
         let lookup = expander.first_url().map(|url| self.content.client.derive_pin_lookup(url));
         let first = objects.iter().find(|object| Some(object.lookup) == lookup).copied();
         // The site's keys have changed. A bucket's first URL is its listing, which is never pinned.
-        if is_disconnected(record) && first.is_none() && description.sample_target.is_empty() {
+        if is_unserved(record) && first.is_none() && description.sample_target.is_empty() {
             return;
         }
         if record.is_purged && !self.is_kept(first, record).await {
             return;
         }
-        let Ok(mut relisting) = keeper.begin_own_relisting(record).await else { return };
+        let Ok(mut replacement) = keeper.begin_automatic_replacement(record).await else { return };
         let required = if record.is_purged { first } else { None };
         let resolved = Some(description.resolved.as_str()).filter(|it| !it.is_empty());
         let context =
-            CaptureContext { serial: relisting.registration.serial, resolved, login: None };
+            CaptureContext { serial: replacement.registration.serial, resolved, login: None };
         let listed = async {
             let (mut plan, requests) = self.plan_refetch(record, &objects, expander).await?;
             if let Some(required) = required.filter(|required| !plan.intact.contains(required)) {
                 plan.intact.insert(0, required);
             }
-            keeper.list_objects(&mut relisting, &plan.intact).await?;
+            keeper.add_objects(&mut replacement, &plan.intact).await?;
             // Check again: a purge before this point has not marked the replacement, and a
             // request below could refetch the first URL.
             if required.is_some() && !self.is_kept(required, record).await {
                 return Err("the name was purged meanwhile".to_owned());
             }
-            self.fetch_missing(&mut relisting, context, &plan, &requests).await
+            self.fetch_missing(&mut replacement, context, &plan, &requests).await
         };
         let listed = listed.await;
-        if keeper.end_relisting(&relisting, listed, 1).await {
+        if keeper.finish_replacement(&replacement, listed, 1).await {
             tracing::info!(serial, "fetched the missing content of a pin");
-            keeper.keep_precedence(&relisting).await;
+            keeper.replace_newer_pins(&replacement).await;
         }
     }
 
@@ -145,7 +146,8 @@ impl PinCalls {
         counts.is_ok_and(|counts| counts.iter().any(|(_, kept)| *kept > 0))
     }
 
-    /// An expansion that has at least the pin's requests; `None` if no site serves the name any more.
+    /// Returns an expander that lists at least the pin's requests; `None` if no site serves the name
+    /// any more.
     pub(super) fn prepare_expander(
         &self,
         record: &PinRecord,
@@ -173,7 +175,7 @@ impl PinCalls {
     ) -> Result<(RefetchPlan, Vec<NamedRequest>), String> {
         let counts = self.keeper.count_copies(objects, record.copies as usize).await;
         let mut counts = counts.map_err(|error| error.message)?;
-        if is_disconnected(record) {
+        if is_unserved(record) {
             counts.iter_mut().for_each(|(_, kept)| *kept = 0);
         }
         let mut requests = Vec::new();
@@ -191,19 +193,20 @@ impl PinCalls {
         Ok((plan, fetched))
     }
 
-    /// Lists the objects of the replacement that are not intact. Those of one request stay together.
+    /// Fetches the missing objects, and adds them to the replacement. The objects of one request stay
+    /// together.
     async fn fetch_missing(
         &self,
-        relisting: &mut PinRelisting,
+        replacement: &mut PinReplacement,
         context: CaptureContext<'_>,
         plan: &RefetchPlan,
         mut requests: &[NamedRequest],
     ) -> Result<(), String> {
         let keeper = &self.keeper;
-        let is_renewal = is_disconnected(&relisting.wanted);
+        let has_site_changed = is_unserved(&replacement.wanted);
         // New settings give the pinned responses new keys, so each needs a successor with its lookup key.
         let mut outdated: HashMap<ObjectKey, PinnedObject> = HashMap::new();
-        if is_renewal {
+        if has_site_changed {
             outdated.extend(plan.missing.iter().map(|it| (it.lookup, *it)));
         }
         let mut listed: HashSet<_> = plan.intact.iter().copied().collect();
@@ -213,7 +216,7 @@ impl PinCalls {
             let mut objects = Vec::new();
             let mut new = Vec::new();
             for request in captured {
-                relisting.wanted.is_public &= request.is_public;
+                replacement.wanted.is_public &= request.is_public;
                 let numbered = request.objects.iter().enumerate();
                 new.extend(
                     numbered.filter(|(at, it)| listed.insert(**it) || *at == 0).map(|it| *it.1),
@@ -228,11 +231,11 @@ impl PinCalls {
                     return Err(OTHER_CONTENT.to_owned());
                 }
             }
-            keeper.list_objects(relisting, &new).await?;
+            keeper.add_objects(replacement, &new).await?;
             keeper.place_batch(context.serial, &objects).await?;
         }
         // Without a digest or commit, only the objects' own hashes identify the version.
-        let is_same_version = if is_renewal {
+        let is_same_version = if has_site_changed {
             outdated.is_empty()
         } else {
             context.resolved.is_some() || plan.missing.iter().all(|it| listed.contains(it))
@@ -240,12 +243,13 @@ impl PinCalls {
         if !is_same_version {
             return Err(OTHER_CONTENT.to_owned());
         }
-        let remains: Vec<_> =
-            plan.remains.iter().copied().filter(|it| listed.insert(*it)).collect();
-        keeper.list_objects(relisting, &remains).await
+        let survivors: Vec<_> =
+            plan.survivors.iter().copied().filter(|it| listed.insert(*it)).collect();
+        keeper.add_objects(replacement, &survivors).await
     }
 
-    /// Whether an object in this node's store would have the id of `old` under the key of `old`.
+    /// Whether a captured object has the same bytes as `old`. An object's id depends on its key, so
+    /// this computes the id that it would have under the key of `old`.
     async fn has_same_bytes(&self, captured: &PinnedObject, old: &PinnedObject) -> bool {
         let Some(stored) = self.keeper.parts.store.get(&captured.key).await else { return false };
         let manifest = stored.manifest();
@@ -271,7 +275,7 @@ fn partition_objects(
         plan.requests.extend(request);
         plan.missing.extend(group.iter().filter(|(_, kept)| *kept == 0).map(|(object, _)| *object));
         let rest = group.iter().skip(usize::from(request.is_some()));
-        plan.remains.extend(rest.filter(|(_, kept)| *kept > 0).map(|(object, _)| *object));
+        plan.survivors.extend(rest.filter(|(_, kept)| *kept > 0).map(|(object, _)| *object));
     }
     plan
 }
@@ -296,7 +300,7 @@ mod tests {
         let expected = RefetchPlan {
             intact: [10, 11, 50].map(pinned).into(),
             requests: vec![1, 2],
-            remains: [22, 40].map(pinned).into(),
+            survivors: [22, 40].map(pinned).into(),
             missing: [21, 30].map(pinned).into(),
         };
         assert_eq!(partition_objects(&counts, &requests.into_iter().zip(0..).collect()), expected);

@@ -20,14 +20,14 @@ use shoal_tier::pins::saved::{MirroredPin, PinRestoreStep, decide_restore_step};
 
 use super::build::BuildRegistration;
 use super::states::UNCOUNTED;
-use super::{PinKeeper, TICK, open_description};
+use super::{PinKeeper, TICK, decrypt_description};
 use crate::clock;
 
 /// Pause before each attempt, in which the other nodes join the new super-nodes.
 const ATTEMPT_PAUSE: Duration = Duration::from_secs(3);
 /// Longest wait for a node with a newer mirror.
 const WAIT_MAX: Duration = Duration::from_secs(600);
-/// Attempts after which pins that the index refuses are given up.
+/// Most attempts to restore pins that the index refuses.
 const REFUSED_ATTEMPTS_MAX: usize = 5;
 /// Most nodes whose mirrors are compared with this node's.
 const COMPARED_NODES_MAX: usize = 16;
@@ -91,10 +91,10 @@ impl PinKeeper {
         let mut pins = self.parts.directory.read_pins(PinMirror::list_complete);
         let mut is_done = true;
         // Skip pins that were sealed with another cluster secret: they match no objects here.
-        pins.retain(|pin| !open_description(&self.parts.sealer, &pin.record).id.is_empty());
+        pins.retain(|pin| !decrypt_description(&self.parts.sealer, &pin.record).id.is_empty());
         if step == PinRestoreStep::Adopt {
             // The newest mirror may be that of a node that has missed a purge.
-            pins.retain(|pin| lacks_purge_mark(&indexed, &pin.record));
+            pins.retain(|pin| is_purge_missing(&indexed, &pin.record));
             if pins.is_empty() {
                 return Ok(true);
             }
@@ -131,8 +131,8 @@ impl PinKeeper {
     }
 }
 
-/// PURE. Whether the index has a purged pin without its flag.
-fn lacks_purge_mark(indexed: &[PinRecord], record: &PinRecord) -> bool {
+/// PURE. Whether this node knows that a pin was purged, while the index lists it as not purged.
+fn is_purge_missing(indexed: &[PinRecord], record: &PinRecord) -> bool {
     record.is_purged && indexed.iter().any(|it| it.serial == record.serial && !it.is_purged)
 }
 
@@ -148,7 +148,7 @@ fn plan_changes(pin: &MirroredPin, indexed: &[PinRecord], builder_node_id: u64) 
     if is_replaced {
         return changes;
     }
-    // A recovered index that has the pin's flag has the fence too.
+    // If a recovered index has marked this very record as purged, it has the purge's fence too.
     let has_fence = |it: &PinRecord| it.is_purged && it.began_position == record.began_position;
     let is_obsolete = known.is_some_and(|it| {
         it.phase() == PinPhase::Failed || (record.is_purged && it.pages > 0 && !has_fence(it))
@@ -183,9 +183,9 @@ mod tests {
     #[test]
     fn an_older_mirror_adds_its_marks_but_no_removed_pin() {
         let purged = PinRecord { is_purged: true, ..Default::default() };
-        assert!(lacks_purge_mark(&[PinRecord::default()], &purged));
-        assert!(!lacks_purge_mark(std::slice::from_ref(&purged), &purged));
-        assert!(!lacks_purge_mark(&[], &purged));
+        assert!(is_purge_missing(&[PinRecord::default()], &purged));
+        assert!(!is_purge_missing(std::slice::from_ref(&purged), &purged));
+        assert!(!is_purge_missing(&[], &purged));
     }
 
     #[test]

@@ -93,18 +93,18 @@ impl PinKeeper {
     ) -> Vec<KeepAnswer> {
         let directory = &self.parts.directory;
         let store = &self.parts.store;
-        // Removal lags behind a purge: a copy from before a new pin must not count for that pin.
+        // Purged objects leave the store late. Remove them first, so that none counts for a newer pin.
         if purpose != KeepPurpose::Count {
             let keys = objects.iter().map(|it| it.key).filter(|key| store.locate(key).is_some());
             let keys: Vec<_> = keys.collect();
             if !keys.is_empty()
-                && (directory.may_lack_pin_marks()
+                && (directory.may_have_missed_pin_purges()
                     || self.parts.fetcher.sweeper().remove_purged(keys).await.is_none())
             {
                 return vec![KeepAnswer::Pending; objects.len()];
             }
         }
-        // Nobody queries a node that drains, so one of the two views is about to change.
+        // A caller that queries a draining node has another view of the cluster. It must retry.
         if self.is_draining() {
             return vec![KeepAnswer::Pending; objects.len()];
         }

@@ -13,8 +13,8 @@ use shoal_http::site::Site;
 use shoal_proto::limits::PIN_SEALED_BYTES_MAX;
 use shoal_proto::wire::v1::{PinDescription, PinPhase, PinRecord};
 
-use super::states::is_disconnected;
-use super::{PinCalls, TICK, open_description};
+use super::states::is_unserved;
+use super::{PinCalls, TICK, decrypt_description};
 
 /// The error that such a pin shows.
 pub(super) const SITE_CHANGED: &str = "its site was changed or removed, and no longer serves the pinned \
@@ -24,7 +24,8 @@ const RESERVED_BYTES: usize = 512;
 /// Ticks after which all pins are visited although nothing has changed.
 const REVISIT_TICKS: u32 = 20;
 
-/// PURE. The value of [`PinDescription::sample_target`].
+/// PURE. Chooses one object of a bucket, by which the pin is later checked against its site; empty
+/// for other names.
 pub(super) fn choose_sample(pin: &PinDescription, expansion: &Expansion) -> String {
     let is_bucket = matches!(ContentName::parse(&pin.name), Ok(ContentName::Prefix(_)));
     let used = pin.name.len() + pin.selection.len() + RESERVED_BYTES;
@@ -47,25 +48,25 @@ impl PinCalls {
             let is_due = ticks == REVISIT_TICKS || !Arc::ptr_eq(&sites, &known);
             if is_due && directory.has_pins() && directory.has_session_lease() {
                 (known, ticks) = (sites, 0);
-                self.check_own_audits(&mut checked).await;
+                self.check_audited_pins(&mut checked).await;
             }
         }
     }
 
     /// `checked` has the site with which each pin was last checked.
-    async fn check_own_audits(&self, checked: &mut HashMap<u64, Option<Arc<Site>>>) {
+    async fn check_audited_pins(&self, checked: &mut HashMap<u64, Option<Arc<Site>>>) {
         let keeper = &self.keeper;
-        let mut records = keeper.list_own_audits(&keeper.list_candidates());
+        let mut records = keeper.list_audited_pins(&keeper.list_candidates());
         records.retain(|record| record.phase() == PinPhase::Complete && !record.is_purged);
         let serials: HashSet<_> = records.iter().map(|record| record.serial).collect();
         checked.retain(|serial, _| serials.contains(serial));
-        keeper.disconnected.lock().retain(|serial, _| serials.contains(serial));
+        keeper.unserved.lock().retain(|serial, _| serials.contains(serial));
         for record in records {
             let site = self.content.sites.get().get(&record.site);
             if checked.get(&record.serial) != Some(&site) {
                 let Some(is_served) = Box::pin(self.is_served(&record)).await else { continue };
-                keeper.disconnected.lock().insert(record.serial, !is_served);
-                if is_served == is_disconnected(&record) {
+                keeper.unserved.lock().insert(record.serial, !is_served);
+                if is_served == is_unserved(&record) {
                     keeper.needs_audit.store(true, Ordering::Relaxed);
                 }
             }
@@ -73,15 +74,17 @@ impl PinCalls {
         }
     }
 
-    /// Whether the pin answers a URL under each path rule that applies to it; `None` if a pinned response
-    /// cannot be read now.
+    /// Whether the site still serves the pin, judged by one URL per path rule; `None` if a pinned
+    /// response cannot be read now.
     async fn is_served(&self, record: &PinRecord) -> Option<bool> {
-        let pin = open_description(&self.keeper.parts.sealer, record);
+        let pin = decrypt_description(&self.keeper.parts.sealer, record);
         // A pin of an earlier release lacks its options, which may be needed to find its URLs.
         let has_site = self.content.sites.get().get(&record.site).is_some();
-        let is_excused = pin.selection.is_empty() && has_site;
-        let Some(expander) = self.prepare_expander(record, &pin) else { return Some(is_excused) };
-        let is_excused = is_excused && expander.site().has_client_host_in_keys();
+        let is_assumed_served = pin.selection.is_empty() && has_site;
+        let Some(expander) = self.prepare_expander(record, &pin) else {
+            return Some(is_assumed_served);
+        };
+        let is_assumed_served = is_assumed_served && expander.site().has_client_host_in_keys();
         let fetcher = &self.content.fetcher;
         let urls = self.list_urls(expander, pin).await;
         if urls.iter().any(|url| url.check_allowed().is_err()) {
@@ -97,7 +100,7 @@ impl PinCalls {
             *sample = sample.or(listed.map(|key| (&url.site, *key)));
         }
         for sample in by_rule.into_values() {
-            let Some((site, key)) = sample else { return Some(is_excused) };
+            let Some((site, key)) = sample else { return Some(is_assumed_served) };
             if !fetcher.is_pinned_response_served(site, key).await? {
                 return Some(false);
             }

@@ -7,19 +7,19 @@ use shoal_tier::pins::records::PinRecords;
 
 use crate::admin::pins::{PinCounts, PinState};
 
-/// The health of a restored pin until its first audit. No audit has this result.
+/// The health of a restored pin until its first audit. An audit never yields this value.
 pub(super) const UNCOUNTED: PinHealth = PinHealth { copies_present: 0, missing_objects: 0 };
 
 /// Whether a pin has its objects, but its site has changed so that they match no request. This state has
 /// no field of its own, because earlier releases must apply the same log.
-pub(super) fn is_disconnected(record: &PinRecord) -> bool {
+pub(super) fn is_unserved(record: &PinRecord) -> bool {
     record.health.is_some_and(|health| health.copies_present > 0 && health.missing_objects > 0)
 }
 
 /// The records of one id.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PinGroup<'a> {
-    /// The complete record if there is one, otherwise the attempt.
+    /// The record that the status describes: the complete one if there is one, otherwise `attempt`.
     pub(super) shown: &'a PinRecord,
     /// The record that is being built, or has failed.
     pub(super) attempt: Option<&'a PinRecord>,

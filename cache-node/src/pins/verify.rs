@@ -14,7 +14,7 @@ const VERIFY_BYTES_S: u64 = 16 * 1024 * 1024;
 /// A smaller object is paced like one of this size.
 const VERIFY_OBJECT_BYTES_MIN: u64 = 64 * 1024;
 /// Longest pause between two repair attempts. The pause doubles while no node can supply the chunk.
-const MEND_PAUSE_MAX: Duration = Duration::from_secs(16);
+const REPAIR_PAUSE_MAX: Duration = Duration::from_secs(16);
 
 impl PinKeeper {
     /// Reads all kept objects from disk. The store drops a damaged object of one chunk, and an audit
@@ -30,16 +30,16 @@ impl PinKeeper {
     }
 
     /// Repairs the damage that verifications and readers have found. Needs no super-node.
-    pub(super) async fn keep_mending(self: Arc<Self>) {
-        let mut pauses = Backoff::new(TICK, MEND_PAUSE_MAX);
+    pub(super) async fn keep_repairing(self: Arc<Self>) {
+        let mut pauses = Backoff::new(TICK, REPAIR_PAUSE_MAX);
         loop {
             tokio::time::sleep(pauses.next_pause()).await;
-            let mut is_mended = true;
+            let mut is_repaired = true;
             for key in self.parts.store.list_damaged() {
                 Box::pin(self.parts.fetcher.mend(&key)).await;
-                is_mended &= !self.parts.store.is_damaged(&key);
+                is_repaired &= !self.parts.store.is_damaged(&key);
             }
-            if is_mended {
+            if is_repaired {
                 pauses.reset();
             }
         }

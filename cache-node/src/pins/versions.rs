@@ -40,7 +40,8 @@ impl PinCalls {
         calls::json(list)
     }
 
-    /// Finds out whether the upstream refuses guests, for the pins whose version it has not named.
+    /// Probes whether the upstream refuses guests, for the pins whose current version could not be
+    /// read.
     async fn update_warnings(&self, list: &mut PinList) {
         let is_unknown =
             |pin: &&PinStatus| pin.upstream.as_ref().is_none_or(|it| it.error.is_some());
@@ -53,7 +54,7 @@ impl PinCalls {
         }
     }
 
-    /// `None` if the pin's name cannot move.
+    /// Returns `None` if the pin's name has no tag or branch that could move.
     async fn compare_pin(&self, pin: &PinStatus, elapsed: Duration) -> Option<UpstreamVersion> {
         let pinned = pin.resolved.as_ref().filter(|resolved| !pin.name.ends_with(*resolved))?;
         let spec = NameSpec { site: Some(pin.site.clone()), ..NameSpec::new(&pin.name) };

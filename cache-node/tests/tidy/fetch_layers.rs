@@ -95,29 +95,43 @@ fn check_calls(
     problems
 }
 
+/// The first row of the table that covers a path below [`FOLDER`]. A row may name a subfolder.
+fn find_row(layers: &[&str], path: &str) -> Option<usize> {
+    layers
+        .iter()
+        .position(|layer| path.strip_prefix(layer).is_some_and(|rest| first_word(rest).is_empty()))
+}
+
 fn check_imports(file: &LayerFile<'_>, layers: &[&str]) -> Vec<String> {
-    let mut named = list_words_after(&file.code, "crate::fetch::");
+    let mut prefixes = vec!["crate::fetch::"];
     if !file.path[FOLDER.len()..].contains('/') {
-        named.extend(list_words_after(&file.code, "super::"));
+        prefixes.push("super::");
     }
-    let higher = named.into_iter().filter(|(_, name)| layers[..file.row].contains(name));
-    higher
-        .map(|(at, name)| {
-            format!("{}:{}: imports the higher {name}", file.path, line_of(&file.code, at))
-        })
-        .collect()
+    let mut problems = Vec::new();
+    for (at, prefix) in prefixes.into_iter().flat_map(|it| file.code.match_indices(it)) {
+        let imported = file.code[at + prefix.len()..].lines().next().unwrap_or_default();
+        if let Some(row) = find_row(layers, &imported.replace("::", "/"))
+            && row < file.row
+        {
+            let line = line_of(&file.code, at);
+            problems.push(format!("{}:{line}: imports the higher {}", file.path, layers[row]));
+        }
+    }
+    problems
 }
 
 /// No module of the read path imports a higher layer, or calls one of its methods.
 pub(crate) fn check_layers(tree: &Tree) -> Vec<String> {
     let table = tree.text(&format!("{FOLDER}mod.rs"));
-    let layers: Vec<_> = list_words_after(table, "//! | `").iter().map(|(_, name)| *name).collect();
+    let layers: Vec<_> =
+        table.lines().filter_map(|row| row.strip_prefix("//! | `")?.split('`').next()).collect();
     assert!(!layers.is_empty(), "{FOLDER}mod.rs lists no layers");
     let mut problems = Vec::new();
     let mut files = Vec::new();
     for (path, text) in &tree.files {
-        let Some(module) = path.strip_prefix(FOLDER).map(first_word) else { continue };
-        match layers.iter().position(|layer| *layer == module) {
+        let Some(inside) = path.strip_prefix(FOLDER) else { continue };
+        let module = first_word(inside);
+        match find_row(&layers, inside) {
             Some(row) => files.push(LayerFile { path, row, code: blank_non_code(text) }),
             None if module == "mod" => {}
             None => problems.push(format!("{path}: add {module} to the table in {FOLDER}mod.rs")),
@@ -146,13 +160,15 @@ fn uses_of_higher_layers_are_caught() {
     let [table, high, low] = ["mod.rs", "high.rs", "low.rs"].map(|name| format!("{FOLDER}{name}"));
     for (code, expected) in [
         ("use super::high::Thing;", 1),
+        ("use crate::fetch::low::top::Thing;", 1),
+        ("use crate::fetch::low::topic::Thing;", 0),
         ("self.inner\n    .read(key)", 1),
         ("\nimpl FetcherState {\n fn get(&self) { self.read() }\n}", 1),
         ("anything.update_all()", 1),
         ("lock.read() // inner.update_all()", 0),
     ] {
         let tree = Tree::from_files(&[
-            (&table, "//! | `high` | a |\n//! | `low` | b |"),
+            (&table, "//! | `low/top` | c |\n//! | `high` | a |\n//! | `low` | b |"),
             (&high, "\nimpl FetcherState {\n fn read() { self.get() }\n fn update_all() {}\n}"),
             (&low, code),
         ]);

@@ -8,6 +8,7 @@
 //!
 //! | module | purpose |
 //! |---|---|
+//! | `pins/capture` | turns the response to a URL into the objects of a pin; no read uses it |
 //! | `borrowed_uses` | tells owners what this node serves from its memory |
 //! | `copy_receiver` | pulls the copies that other nodes request |
 //! | `owner` | serves and stores small objects for other nodes |
@@ -15,7 +16,7 @@
 //! | `read` | the whole path of a request |
 //! | `outage` | classifies the origin's result, ends the wait for it, and lists the fallbacks |
 //! | `public` | finds out and records what guests may read |
-//! | `pinned` | serves pinned responses |
+//! | `pins` | serves pinned responses |
 //! | `private` | sites whose origin authorises each client |
 //! | `purges` | requests purges, and invalidates written URLs |
 //! | `by_key` | gives a key's response the form that its client wants |
@@ -46,7 +47,7 @@ mod lookup;
 mod node_client;
 mod outage;
 mod owner;
-mod pinned;
+mod pins;
 mod private;
 mod public;
 mod purges;
@@ -70,9 +71,8 @@ pub use crate::store::Hit;
 pub use copy_receiver::{PULLED_COPIES_MAX, pull_copies};
 pub(crate) use heap::on_heap;
 pub use node_client::{NamedDocument, NodeClient};
-pub(crate) use pinned::guests::GuestProof;
+pub use pins::capture::{CapturedRequest, PinCapturer};
 pub use purges::PurgeResult;
-pub(crate) use request::guest::collect_body;
 pub(crate) use request::miss_gate::{MissCharge, MissGate};
 pub use request::types::{
     BaseRequest, BodyError, BodyPiece, BodyStream, Duplex, Extent, FetchError, FetchRequest,
@@ -80,7 +80,6 @@ pub use request::types::{
     Result, StaleReason, Trailers, UpgradeOutcome,
 };
 pub use response::fetched::{Fetched, FetchedObject};
-pub(crate) use sources::verify::verify_passed;
 
 use crate::copies::CopySender;
 use crate::current::Current;
@@ -99,6 +98,7 @@ use gate::pauses::ValidationPauses;
 use outage::challenges::Challenges;
 use private::authorization::SharedProbe;
 use public::check::PublicChecks;
+use public::doubts::Doubts;
 use request::permissions::Permissions;
 use request::sharing_history::SharingHistory;
 use sources::parts::sampled::SampledFiles;
@@ -153,7 +153,7 @@ pub(crate) struct FetcherState {
     /// Locks that let only one request at a time ask the origin for a given permission.
     probes: Locks<PermissionKey, SharedProbe>,
     checks: PublicChecks,
-    doubts: pinned::doubts::Doubts,
+    doubts: Doubts,
     challenges: Challenges,
     /// Locks that let one attempt per key continue in the background.
     late_attempts: Locks<shoal_proto::ObjectKey>,
@@ -211,7 +211,7 @@ impl Fetcher {
             permissions: Permissions::default(),
             probes: Locks::default(),
             checks: PublicChecks::default(),
-            doubts: pinned::doubts::Doubts::default(),
+            doubts: Doubts::default(),
             challenges: Challenges::default(),
             late_attempts: Locks::default(),
             requested_parts: Locks::default(),

@@ -20,7 +20,7 @@ use crate::upstream::targets::plain_segments;
 const ERROR_HEADER: &str = "x-error-code";
 const MISSING_ENTRY: &str = "EntryNotFound";
 const JSON: &str = "application/json; charset=utf-8";
-/// Precedes the commit in the internal target of a list of branches in which `main` has that commit.
+/// Marks the internal target of a list of branches. The commit of `main` follows it.
 const REFS_AT: &str = "/refs?main=";
 
 /// The rules for pins of a model hub.

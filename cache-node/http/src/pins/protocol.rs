@@ -24,7 +24,7 @@ pub(super) trait PinProtocol: Sync {
     fn derive_response(&self, target: &str, metadata: &[u8]) -> Option<DerivedResponse>;
 }
 
-/// A target that names a branch, while pins know its content by the commit.
+/// A target that names a branch, whose content is pinned under its commit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BranchTarget {
     /// The target of the document that names the branch's commit.

@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn notes_answer_only_what_the_registry_has_stated() {
+    fn metadata_answers_only_what_the_registry_has_stated() {
         let hex = "ab".repeat(32);
         let referrer = |kind| json!({ "digest": "d", "size": 1, "artifactType": kind });
         let metadata = json!({ "referrers": [referrer("a/b+json"), referrer("c")], "missing": { ".att": 404 } });

@@ -6,8 +6,8 @@
 //! digest never changes, so its pinned response has no body and only refers to that object.
 //!
 //! Invariants: a pinned response has only headers that all readers may get. Its internal header never
-//! reaches a client, and an origin cannot set it. Unless a pin is open, it keeps content for longer than
-//! the site would, but allows no additional readers: see [`may_everybody_read`].
+//! reaches a client, and an origin cannot set it. A pin keeps content for longer than the site would,
+//! but only an open pin allows additional readers: see [`may_everybody_read`].
 
 use http::header::ACCEPT_ENCODING;
 use http::{HeaderMap, StatusCode};
@@ -153,7 +153,7 @@ pub fn merge_labels(mut labels: Labels, response: &Labels) -> Labels {
     labels
 }
 
-/// Why the origin's response may be replaced by a pinned response.
+/// The way in which the origin has not delivered the content. It decides which fallbacks may answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OriginLapse {
     /// The origin fails.
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_has_no_header_of_the_caller_and_no_mark_of_the_origin() {
+    fn a_pinned_response_has_no_personal_header_and_no_forged_pin_header() {
         let sent =
             "etag: \"1\" | set-cookie: a=1 | x-account: ann | link: </ann> | shoal-pinned: own";
         let key = ObjectKey::new([1; 32]);

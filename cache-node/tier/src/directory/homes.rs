@@ -24,11 +24,11 @@ const AVOID_MS: u64 = 1_000;
 const ROUND_PAUSE_MS: u64 = 50;
 
 /// A client for a super-node.
-pub(super) type SuperNodeClient = IndexClient<Channel>;
+pub(crate) type SuperNodeClient = IndexClient<Channel>;
 
 /// How long a call may take.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Deadline {
+pub(crate) struct Deadline {
     /// Timeout of the whole call.
     pub(super) total: Duration,
     /// Timeout of one attempt, after which the next super-node is tried.
@@ -39,7 +39,7 @@ pub(super) struct Deadline {
 
 impl Deadline {
     /// Creates a deadline that does not depend on the session lease.
-    pub(super) fn new(total: Duration, per_attempt: Duration) -> Self {
+    pub(crate) fn new(total: Duration, per_attempt: Duration) -> Self {
         Self { total, per_attempt, without_lease: total }
     }
 }
@@ -115,7 +115,7 @@ impl Directory {
 
     /// Sends `request` to the key's home, then to the next super-nodes, until one answers or the
     /// deadline has passed.
-    pub(super) async fn call<R: Clone, T>(
+    pub(crate) async fn call<R: Clone, T>(
         &self,
         key: &ObjectKey,
         deadline: impl Into<Deadline>,

@@ -1,6 +1,6 @@
 //! A node's client of the tier. It receives members, fences and sites, looks up the holders and
 //! fillers of keys, and announces what this node holds. It uses the tier only through its RPCs,
-//! and through a [`LocalHome`] and a [`LocalReplica`].
+//! and through a [`LocalHome`] and a [`LocalReplica`]. Its methods for pins are in `crate::pins::client`.
 //!
 //! | file | purpose |
 //! |---|---|
@@ -10,7 +10,6 @@
 //! | `sites` | reads and changes the cluster's sites |
 //! | `purge` | requests purges, and applies them on this node |
 //! | `invalidations` | purges what clients have written to |
-//! | `pins` | changes pins, and mirrors them in this node's memory and on its disk |
 //! | `earlier_releases` | limits an object's labels to what all members can read |
 //! | `budget` | requests shares of origin budgets |
 //! | `homes` | calls a key's home, with failover |
@@ -44,7 +43,6 @@ mod invalidations;
 mod lease_streams;
 mod leases;
 mod local_replica;
-mod pins;
 mod purge;
 mod seen_mark;
 mod session;
@@ -80,7 +78,8 @@ pub use types::{
     SecretFingerprint, SitesHook, StaleHint, StoredObjectLookup,
 };
 
-use homes::{RecentFailures, SuperNodeClient};
+use homes::RecentFailures;
+pub(crate) use homes::{Deadline, SuperNodeClient};
 use invalidations::PendingInvalidations;
 use types::index_head;
 pub(crate) use types::parse_acquire_reply;
@@ -88,9 +87,11 @@ pub(crate) use types::parse_acquire_reply;
 pub use crate::fences::table::{FenceTable, PurgePass};
 pub use crate::fences::{FenceRule, FenceVerdict, Matcher};
 use crate::membership::changes::ViewChanges;
+use crate::membership::tier::TierId;
 use crate::membership::{ClusterView, Member};
 use crate::metrics::DirectoryMetrics;
 pub use crate::pins::PinnedObject;
+use crate::pins::client::{self, KnownPins};
 pub use crate::pins::mirror::{GuestAccess, PinnedMatch};
 use crate::rpc::Channels;
 use crate::tasks::Tasks;
@@ -113,7 +114,7 @@ struct DirectoryQueues {
 pub struct Directory {
     config: DirectoryConfig,
     local: NodeHooks,
-    channels: Channels,
+    pub(crate) channels: Channels,
     metrics: DirectoryMetrics,
     view: watch::Sender<ClusterView>,
     changes_known: Mutex<ViewChanges>,
@@ -150,7 +151,7 @@ pub struct Directory {
     avoided: RecentFailures,
     contact: contact::TierContact,
     home: tierless::HomeNode,
-    pins: pins::KnownPins,
+    pub(crate) pins: KnownPins,
     invalidations: PendingInvalidations,
     seen_mark: seen_mark::SeenMark,
     witness: witness::LocalWitness,
@@ -227,7 +228,7 @@ impl Directory {
             home: tierless::HomeNode::new(),
             invalidations: PendingInvalidations::open(config.followed.sibling(invalidations::FILE)),
             seen_mark: seen_mark::SeenMark::open(config.followed.sibling(seen_mark::FILE)),
-            pins: pins::KnownPins::open(config.followed.sibling(pins::FILE), position),
+            pins: KnownPins::open(config.followed.sibling(client::FILE), position),
             witness: witness::LocalWitness::new(&config),
             config,
             local,
@@ -254,6 +255,11 @@ impl Directory {
     /// This node's id.
     pub fn node_id(&self) -> NodeId {
         NodeId(self.config.me.node_id)
+    }
+
+    /// The tier that this node follows, once it has joined one.
+    pub(crate) fn followed_tier(&self) -> Option<TierId> {
+        self.config.followed.get()
     }
 
     /// The last known view.

@@ -127,7 +127,7 @@ impl Directory {
         if verdict == FenceVerdict::Clear || !self.has_pins() {
             return verdict;
         }
-        // Read first, since the mirror is updated first.
+        // An update changes the mirror before the position, so read them in the opposite order.
         let checked = self.pins_checked_position();
         match self.read_pins(|pins| pins.are_all_purged(&head.key)) {
             // A purged pin is restored without objects, so only an unrestored mirror has marks whose
@@ -143,7 +143,7 @@ impl Directory {
     /// Whether an object may enter the store. See [`FenceTable::admits`] for `vouched`.
     pub fn admits(&self, head: &ObjectHead, vouched: u64) -> bool {
         self.fences(|fences| fences.admits(&head.into(), vouched))
-            || self.find_pin_check(&head.key).is_some_and(|checked| {
+            || self.find_unpurged_position(&head.key).is_some_and(|checked| {
                 self.fences(|fences| fences.admits_after(&head.into(), checked))
             })
     }

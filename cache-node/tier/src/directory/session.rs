@@ -248,7 +248,7 @@ impl Directory {
                 event = next_event(down) => match event? {
                     Down::HeartbeatAck(ack) => {
                         self.record_mark(ack.mark);
-                        self.pins.announced.store(ack.pins_fingerprint, Ordering::Relaxed);
+                        self.pins.set_index_fingerprint(ack.pins_fingerprint);
                         let answered = |beat: &mut (u64, Instant)| beat.0 <= ack.sequence;
                         while let Some((_, sent_at)) = unanswered.pop_front_if(answered) {
                             self.extend_lease(sent_at + lease);

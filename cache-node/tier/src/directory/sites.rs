@@ -40,7 +40,7 @@ impl Directory {
     }
 
     /// A key for requests that every super-node can answer. It spreads the nodes over the tier.
-    pub(super) fn any_key(&self) -> ObjectKey {
+    pub(crate) fn any_key(&self) -> ObjectKey {
         ObjectKey::new(*blake3::hash(&self.config.me.node_id.to_be_bytes()).as_bytes())
     }
 }

@@ -1,7 +1,8 @@
 //! PURE. Decides which nodes keep a pinned object, and when a node may release its copy.
 //!
-//! A node *keeps* an object by protecting it from eviction. Each keeper surveys the object's
-//! targets, sends copies to those that lack it, and releases its own copy if it is not a target and
+//! A node *keeps* an object by protecting it from eviction. The object's *targets* are the nodes that
+//! should keep it. Each keeper runs a *survey*: it asks the targets whether they keep the object. It
+//! then sends copies to those that lack it. If it is not a target itself, it releases its copy once
 //! all targets have confirmed theirs.
 //!
 //! Invariant: the last keeper never releases, however the nodes' views differ and their messages
@@ -81,9 +82,9 @@ pub struct SurveyOutcome {
     pub kept_by: Vec<NodeId>,
     /// Targets that need a copy.
     pub wanted_by: Vec<NodeId>,
-    /// Targets that are up, and have not decided.
+    /// Targets that are up, and have neither confirmed nor requested a copy.
     pub pending_at: Vec<NodeId>,
-    /// Other nodes keep all copies.
+    /// Other nodes keep all required copies, so this node's copy is not needed.
     pub is_surplus: bool,
 }
 

@@ -17,9 +17,9 @@ use super::{PinnedObject, key_prefix};
 pub struct PinnedMatch {
     /// The object of the newest complete pin.
     pub pinned: PinnedObject,
-    /// Some pin of this object lets anyone read it during an outage.
+    /// Some pin of this object is open: every client may read it.
     pub is_open: bool,
-    /// What is known about the content of that newest pin.
+    /// Whether guests may read the content of that newest pin.
     pub guests: GuestAccess,
     /// The origin has refused a guest since that pin was built.
     pub is_refused: bool,
@@ -36,9 +36,9 @@ pub enum GuestAccess {
     Withdrawn,
 }
 
-/// What all pins of an object require together.
+/// The copies that all pins of an object require together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PinDemand {
+pub struct RequiredCopies {
     /// The object's entry.
     pub pinned: PinnedObject,
     /// The most copies that any of its pins wants.
@@ -47,7 +47,7 @@ pub struct PinDemand {
     pub is_building: bool,
 }
 
-/// The objects of one pin that have arrived.
+/// The objects of one pin that this node has read from the index.
 #[derive(Debug, Default)]
 struct MirroredPages {
     /// The number of objects in each page.
@@ -148,13 +148,17 @@ impl PinMirror {
     }
 
     /// Returns what the pins of an object require; `None` if it has none.
-    pub fn find_demand(&self, key: &ObjectKey, object: ObjectId) -> Option<PinDemand> {
-        let demands = self.find_pins(*key, object).map(|(record, pinned)| PinDemand {
+    pub fn find_required_copies(
+        &self,
+        key: &ObjectKey,
+        object: ObjectId,
+    ) -> Option<RequiredCopies> {
+        let requirements = self.find_pins(*key, object).map(|(record, pinned)| RequiredCopies {
             pinned: *pinned,
             copies: record.copies as usize,
             is_building: record.phase() == PinPhase::Building,
         });
-        demands.reduce(|all, one| PinDemand {
+        requirements.reduce(|all, one| RequiredCopies {
             copies: all.copies.max(one.copies),
             is_building: all.is_building || one.is_building,
             ..all
@@ -171,15 +175,16 @@ impl PinMirror {
         self.is_consistent && !self.is_pinned(key, object)
     }
 
-    /// Whether purges have marked all pins with an object under this key; `None` if there are none.
+    /// Whether all pins with an object under this key are marked as purged; `None` if there are none.
     pub(crate) fn are_all_purged(&self, key: &ObjectKey) -> Option<bool> {
         let mut pins = self.find_entries(key).filter(|(_, pinned)| pinned.key == *key).peekable();
         pins.peek()?;
         Some(pins.all(|(record, _)| record.is_purged))
     }
 
-    /// Returns the unmarked pins that had a key when it was purged at a position. Removal lags
-    /// behind a purge, so a newer pin of the key is not affected.
+    /// Returns the pins that must still be marked as purged, given the position at which each key was
+    /// purged. A pin that began after the purge is not affected, even if the old object was removed
+    /// later.
     pub(crate) fn find_purged_pins(&self, purged: &HashMap<ObjectKey, u64>) -> BTreeSet<u64> {
         let mut serials = BTreeSet::new();
         for (key, position) in purged {
@@ -211,7 +216,7 @@ impl PinMirror {
         })
     }
 
-    /// The number of a pin's pages that have arrived.
+    /// The number of a pin's pages that the mirror has.
     pub(crate) fn count_pages(&self, serial: u64) -> u32 {
         self.pages.get(&serial).map_or(0, |pages| pages.lengths.len() as u32)
     }
@@ -261,7 +266,7 @@ impl PinMirror {
     }
 
     /// Ends an update; returns whether the mirror equals the state with this fingerprint.
-    pub(crate) fn confirm(&mut self, fingerprint: u64) -> bool {
+    pub(crate) fn finish_update(&mut self, fingerprint: u64) -> bool {
         self.is_consistent = self.records.fingerprint() == fingerprint;
         if self.is_consistent {
             let orphans = self.pages.keys().filter(|serial| self.records.get(**serial).is_none());

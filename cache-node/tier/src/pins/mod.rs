@@ -1,23 +1,30 @@
-//! PURE. Pins: lists of stored objects of which the cluster keeps a number of copies. The header of
-//! `cache-node/src/pins/mod.rs` describes the whole life of a pin.
+//! Pins in the index: lists of stored objects of which the cluster keeps a number of copies. The header
+//! of `cache-node/src/pins/mod.rs` describes the whole life of a pin, and defines the terms.
 //!
 //! | file | purpose |
 //! |---|---|
-//! | `mod` | the entries of a pin, and their encoding in pages |
-//! | [`records`] | the index's table of pins, and the rules for changing it |
-//! | [`mirror`] | a node's copy of all pins with their objects |
-//! | [`saved`] | that copy on disk, and which node restores it to a new index |
-//! | `targets` | which pins a purge covers |
-//! | [`copies`] | which nodes keep an object, and when a node may release its copy |
+//! | `mod` | PURE: the entries of a pin, and their encoding in pages |
+//! | [`records`] | PURE: the index's table of pins, and the rules for changing it |
+//! | `purge_table` | PURE: which pins a purge covers |
+//! | `service` | on a super-node: serves the calls about pins, and marks purged pins |
+//! | [`mirror`] | PURE: a node's copy of all pins with their objects |
+//! | [`saved`] | PURE: the format of that copy on disk, and which node restores it to a new index |
+//! | `client` | on a node: changes pins, and keeps the mirror up to date |
+//! | [`copies`] | PURE: which nodes keep an object, and when a node may release its copy |
+//!
+//! `client` adds methods to the `Directory`, and `service` to the `SuperNode`; neither imports the other.
+//! The index writes the records to RocksDB beside its other tables, in `supernode/index/pins.rs`.
 //!
 //! The index has one record per pin and one page per [`PIN_PAGE_OBJECTS_MAX`] objects, so no record
-//! grows with a pin's size. Pages contain only hashes and lengths, and names are sealed.
+//! grows with a pin's size. Pages contain only hashes and lengths, and names are encrypted.
 
+pub(crate) mod client;
 pub mod copies;
 pub mod mirror;
+pub(crate) mod purge_table;
 pub mod records;
 pub mod saved;
-pub(crate) mod targets;
+mod service;
 #[cfg(test)]
 pub(crate) mod tests;
 
@@ -35,8 +42,8 @@ const ENTRY_BYTES: usize = 3 * HASH_BYTES + 8;
 /// One object of a pin. The object under `key` never changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct PinnedObject {
-    /// The key by which the read path searches: that of a request for its pinned response, that of the
-    /// repository for an image's manifest, and otherwise `key`.
+    /// The key by which the read path finds this entry. It is the request's lookup key for a pinned
+    /// response, the repository's for the body of an image's manifest, and otherwise `key`.
     pub lookup: ObjectKey,
     /// The key under which nodes store the object.
     pub key: ObjectKey,
@@ -83,8 +90,8 @@ fn decode_entry(entry: &[u8; ENTRY_BYTES]) -> Option<PinnedObject> {
     })
 }
 
-/// The history to which a tier's pins belong.
-pub(crate) fn history(tier: TierId) -> v1::PinHistory {
+/// Identifies the index to which pins belong. Replacing or recovering a tier begins another index.
+pub(crate) fn identify_index(tier: TierId) -> v1::PinHistory {
     v1::PinHistory { founded_us: tier.founded_us, generation: tier.generation }
 }
 

@@ -236,7 +236,8 @@ impl PinRecords {
         Ok(PinWrites { record: Some(record), page, dropped: None })
     }
 
-    /// The pin that `record` replaces does not count, since the two usually share their objects.
+    /// Checks the quota and the limits. The pin that `record` replaces does not count, since the two
+    /// usually share their objects.
     fn check_room(&self, record: &PinRecord, quota_bytes: u64) -> Result<(), PinRefusal> {
         let mut pins = 0;
         let mut objects = record.objects;

@@ -32,7 +32,7 @@ pub enum PinRestoreStep {
     Adopt,
 }
 
-/// Decides from the reports of other nodes.
+/// Compares the version of this node's mirror with those that other nodes report.
 pub fn decide_restore_step(
     me: NodeId,
     own: PinsVersion,

@@ -132,7 +132,7 @@ fn newest_complete_pin_answers_and_openness_stays_with_its_version() {
     mirror_pin(&mut mirror, PinRecord { serial: 1, is_open: true, ..complete.clone() }, &[old]);
     mirror_pin(&mut mirror, PinRecord { serial: 2, copies: 3, ..Default::default() }, &[old, new]);
     assert_eq!(answer(&mirror), Some((old, true)), "the second pin is still being built");
-    assert_eq!(mirror.find_demand(&old.key, old.object).unwrap().copies, 3);
+    assert_eq!(mirror.find_required_copies(&old.key, old.object).unwrap().copies, 3);
     mirror_pin(&mut mirror, PinRecord { serial: 3, ..complete }, &[new]);
     assert_eq!(answer(&mirror), Some((new, false)));
     assert_eq!(mirror.find_pinned(&old.key), None, "a snapshot's own key answers nothing");
@@ -169,12 +169,12 @@ fn only_a_consistent_mirror_reports_objects_as_unpinned() {
     let PinnedObject { key, object, .. } = pinned(1);
     assert!(!mirror.is_unpinned(&key, object), "the node has just started");
     mirror_pin(&mut mirror, PinRecord { serial: 1, ..PinRecord::default() }, &[pinned(1)]);
-    assert!(!mirror.confirm(0));
-    assert!(mirror.confirm(mirror.records().fingerprint()));
+    assert!(!mirror.finish_update(0));
+    assert!(mirror.finish_update(mirror.records().fingerprint()));
     assert!(!mirror.is_unpinned(&key, object));
     mirror.retain(&BTreeSet::new());
     assert!(!mirror.is_unpinned(&key, object), "another pin of the object may follow");
-    assert!(mirror.confirm(0) && mirror.is_unpinned(&key, object));
+    assert!(mirror.finish_update(0) && mirror.is_unpinned(&key, object));
 }
 
 /// Nodes 0 to 8. Zone 0 has six of them, zone 1 two, and zone 2 one.

@@ -33,11 +33,11 @@ const IN_FLIGHT_MAX: usize = 8;
 
 /// The outcome of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct CommandOutcome {
+pub(crate) struct CommandOutcome {
     /// Its position in the log.
-    pub(super) position: u64,
+    pub(crate) position: u64,
     /// The result of applying it.
-    pub(super) reply: v1::CommandReply,
+    pub(crate) reply: v1::CommandReply,
 }
 
 struct QueuedCommand {

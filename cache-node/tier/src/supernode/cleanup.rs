@@ -37,7 +37,7 @@ pub(super) async fn run(node: Arc<SuperNode>) {
     loop {
         crate::tasks::next_tick(ms(node.timing.sweep_every_ms())).await;
         update_metrics(&node);
-        if let Err(error) = node.prepare_pin_targets().await {
+        if let Err(error) = node.prepare_pin_purge_table().await {
             tracing::debug!(%error, "the labels of pinned objects were not read");
         }
         if !node.raft.is_leader() {

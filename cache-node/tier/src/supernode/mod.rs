@@ -18,7 +18,7 @@
 //! | `lookup` | finds holders, publishes objects |
 //! | `local_replica` | finds the holders of any key for the node in this process |
 //! | `batched` | publishes the objects of a busy node, and ends their leases |
-//! | `purge`, `sites`, `pins`, `verify` | purges, changes of sites and pins, audits |
+//! | `purge`, `sites`, `verify` | purges, changes of sites, audits. The calls about pins are in `crate::pins::service` |
 //! | `history` | records, reads and verifies the history |
 //! | `budgets` | on the leader: leases shares of origin budgets |
 //! | `join`, `may_found` | joins a tier, or decides to found one |
@@ -59,7 +59,6 @@ mod local_replica;
 mod lookup;
 mod may_found;
 mod node;
-mod pins;
 mod purge;
 pub mod raft;
 mod reaper;
@@ -272,7 +271,7 @@ impl SuperNode {
             selected: watch::Sender::default(),
             absences: Mutex::default(),
             unfenced_writes: Mutex::default(),
-            pin_targets: Arc::default(),
+            pin_purge_table: Arc::default(),
             budgets: Mutex::default(),
             probes: Default::default(),
             view: watch::Sender::default(),

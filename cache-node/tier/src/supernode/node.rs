@@ -32,7 +32,7 @@ use crate::home::{HolderLookup, Home, KeyQuery, LeaseClaim, LeaseDecision, Lease
 use crate::membership::tier::TierId;
 use crate::membership::{ClusterView, Member};
 use crate::metrics::IndexMetrics;
-use crate::pins::targets::PinTargets;
+use crate::pins::purge_table::PinPurgeTable;
 use crate::refusals::LoggedRefusals;
 use crate::rpc::{self, Channel, Channels, with_deadline};
 use crate::tasks::{self, Tasks};
@@ -60,8 +60,8 @@ pub struct SuperNode {
     pub(super) timing: Timing,
     /// The session id under which this process is registered as a member.
     pub(super) incarnation: u64,
-    pub(super) raft: Arc<Raft>,
-    pub(super) index: Arc<Index>,
+    pub(crate) raft: Arc<Raft>,
+    pub(crate) index: Arc<Index>,
     /// Limits concurrent disk reads of the index.
     pub(super) reads: Arc<Semaphore>,
     pub(super) batcher: Batcher,
@@ -73,7 +73,7 @@ pub struct SuperNode {
     pub(super) selected: watch::Sender<Option<SelectorStatus>>,
     pub(super) absences: Mutex<Absences>,
     pub(super) unfenced_writes: Mutex<UnfencedWrites>,
-    pub(super) pin_targets: Arc<tokio::sync::Mutex<PinTargets>>,
+    pub(crate) pin_purge_table: Arc<tokio::sync::Mutex<PinPurgeTable>>,
     pub(super) budgets: Budgets,
     pub(super) probes: Probes,
     pub(super) view: watch::Sender<ClusterView>,
@@ -107,7 +107,7 @@ impl SuperNode {
     ///
     /// # Errors
     /// `Retry` when it is not known to be committed in time.
-    pub(super) async fn submit(&self, command: Command) -> Result<CommandOutcome, RpcError> {
+    pub(crate) async fn submit(&self, command: Command) -> Result<CommandOutcome, RpcError> {
         let timed_out =
             |_| RpcError::retry("not committed in time; it may still be committed later");
         let submitted = async {
@@ -206,7 +206,7 @@ impl SuperNode {
     ///
     /// # Errors
     /// The error of `read`.
-    pub(super) async fn read<T: Send + 'static>(
+    pub(crate) async fn read<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Index) -> Result<T, RpcError> + Send + 'static,
     ) -> Result<T, RpcError> {

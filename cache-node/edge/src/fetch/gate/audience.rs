@@ -31,14 +31,14 @@ pub(crate) enum AccessEvidence<'a> {
         basis: PermissionBasis,
         locator: Option<ContentLocator>,
     },
-    /// The response is the answer of a pin.
+    /// The response is pinned.
     Pin(&'a RequestPolicy, &'a PinEvidence),
 }
 
-/// What is known about a pin, and about the client that would get its answer.
+/// What is known about a pin, and about the client that would get its response.
 pub(crate) struct PinEvidence {
     pub(crate) lapse: OriginLapse,
-    /// The pin was made for anyone.
+    /// The pin is open: every client may read it.
     pub(crate) is_open: bool,
     /// The origin has shown the content to guests, and has not refused one since.
     pub(crate) is_public: bool,

@@ -67,7 +67,7 @@ fn is_sent_as_site(request: &FetchRequest, login: Option<&CallerLogin>) -> bool 
 /// Sends a node's own requests. Cheap to clone.
 #[derive(Clone)]
 pub struct NodeClient {
-    fetcher: Fetcher,
+    pub(super) fetcher: Fetcher,
 }
 
 impl NodeClient {

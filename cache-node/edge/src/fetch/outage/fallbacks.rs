@@ -35,7 +35,8 @@ const FLIGHT_WAIT: Duration = Duration::from_secs(5);
 /// What may replace the origin's response.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fallback {
-    /// A pinned answer. It comes first, since a tag's newer manifest may name layers that no node has.
+    /// A pinned response. It comes first, since a tag's newer manifest may name layers that no node
+    /// has.
     Pin,
     /// This node's copy, within `stale-if-error`.
     StaleCopy,
@@ -135,7 +136,10 @@ impl Fetcher {
         match fallback {
             Fallback::Pin if !inner.uses_pins(request) => None,
             Fallback::Pin => match inner.route_to_pin(request) {
-                Some(route) => on_heap(|| self.read_pinned(request, &route, lapse)).await,
+                Some(route) => {
+                    let is_in_doubt = inner.is_in_doubt(request, lapse);
+                    on_heap(|| self.read_pinned(request, &route, lapse, is_in_doubt)).await
+                }
                 None => on_heap(|| self.read_respelled_pin(request, lapse)).await,
             },
             Fallback::StaleCopy if site.origin_authorizes() => {
@@ -184,7 +188,8 @@ impl Fetcher {
         for target in targets {
             let other = self.inner.retarget(request, target);
             if let Some(route) = self.inner.route_to_pin(&other) {
-                return on_heap(|| self.read_pinned(&other, &route, lapse)).await;
+                let is_in_doubt = self.inner.is_in_doubt(&other, lapse);
+                return on_heap(|| self.read_pinned(&other, &route, lapse, is_in_doubt)).await;
             }
         }
         None

@@ -19,12 +19,12 @@ use shoal_http::upstream::throttling::is_anonymous_read;
 use shoal_proto::ObjectKey;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
+use super::doubts::HeldDoubt;
 use super::records::{RecordKeys, RequestArrival};
 use crate::clock;
 use crate::directory::GuestAccess;
 use crate::fetch::Fetcher;
 use crate::fetch::heap::on_heap;
-use crate::fetch::pinned::doubts::HeldDoubt;
 use crate::fetch::request::guest::GuestResult;
 use crate::fetch::request::types::{BaseRequest, FetchRequest};
 use crate::generations::Generations;

@@ -19,13 +19,13 @@ use shoal_http::upstream::throttling::is_anonymous_read;
 use shoal_http::uri::resource::ResourceKind;
 
 use super::check::{Finding, GuestCheckReason, GuestVerdict, PublicCheck};
+use super::doubts::DOUBT_MAX;
 use super::recording::answers_from_record;
 use super::records::RequestArrival;
 use crate::directory::GuestAccess;
 use crate::fetch::Fetcher;
 use crate::fetch::heap::on_heap;
-use crate::fetch::pinned::doubts::DOUBT_MAX;
-use crate::fetch::pinned::responses::PinnedRoute;
+use crate::fetch::pins::responses::PinnedRoute;
 use crate::fetch::request::types::{BaseRequest, BodyStream, FetchRequest, OriginResponse};
 use crate::fetch::response::fetched::{Fetched, FetchedObject};
 

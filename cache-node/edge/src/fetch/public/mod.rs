@@ -7,11 +7,13 @@
 //! |---|---|
 //! | `findings` | what a client's response reveals |
 //! | `check` | applies a finding, and probes as a guest if it raises a doubt |
+//! | `doubts` | suspends public fallbacks while a slow origin's refusal is checked |
 //! | `recording` | decides when a record is written |
 //! | `records` | finds and stores records |
 //! | `token_readers` | records public content that clients read with a token |
 
 pub(super) mod check;
+pub(super) mod doubts;
 mod findings;
 mod recording;
 pub(super) mod records;

@@ -120,7 +120,7 @@ impl FetcherState {
     }
 
     async fn withdraw(&self, request: &FetchRequest) {
-        // Pinned answers have the label of the URL's variants, and must stay.
+        // Pinned responses have the label of the URL's variants, and must stay.
         let targets = list_keys(request).map(|key| self.purge_target(&request.site, key));
         join_all(targets.map(|it| self.directory.invalidate(it, Invalidation::KeyOnly))).await;
     }

@@ -31,8 +31,7 @@ pub(crate) enum PinnedRoute {
 }
 
 impl PinnedRoute {
-    /// Whether a pin may replace a response by which the origin refuses the client, or lacks the
-    /// content.
+    /// Whether a pin may replace the origin's 401, 403, 404 or 410.
     pub(crate) fn may_replace(&self, site: &Site, lapse: OriginLapse, response: &Fetched) -> bool {
         let lacks_entry = || match response {
             Fetched::Object(object) => is_missing_entry(site, &*object.head),
@@ -81,8 +80,9 @@ impl FetcherState {
         Some(PinnedRoute::Branch(document, branch))
     }
 
-    /// The request whose readers may get the pinned response to `request`: the one by the commit
-    /// instead of a branch, or the one for the URL whose metadata answers it.
+    /// Returns the request whose permissions apply to the pinned response. For a branch, that is the
+    /// request for its commit. For a derived response, it is the request for the URL that the
+    /// metadata describes.
     pub(crate) async fn follow_route(
         self: &Arc<Self>,
         request: &FetchRequest,
@@ -92,9 +92,9 @@ impl FetcherState {
         Some(self.find_metadata(&request).map_or(request, |metadata| metadata.described))
     }
 
-    /// Whether pins rule out another fallback with this head. Registries and hubs grant access per
-    /// repository, so a pin that guests may not read blocks public fallbacks for its whole
-    /// repository. A model's branch must not mix two commits.
+    /// Whether pins forbid serving another kind of fallback, which has this head. Registries and hubs
+    /// grant access per repository, so a pin that guests may not read blocks public fallbacks for its
+    /// whole repository. A model's branch must not mix two commits.
     pub(crate) async fn contradicts_pins(
         self: &Arc<Self>,
         request: &FetchRequest,
@@ -119,7 +119,7 @@ impl FetcherState {
         if is_closed { is_public } else { is_other_commit }
     }
 
-    /// The request under which pins know the content: a branch's file is pinned by its commit.
+    /// Replaces a request's branch by the pinned commit, since files are pinned by their commit.
     async fn resolve_branch(
         self: &Arc<Self>,
         request: &FetchRequest,
@@ -135,8 +135,8 @@ impl FetcherState {
 }
 
 impl Fetcher {
-    /// Reads the pinned response to a request. No permission is checked, so a client may get only
-    /// bytes that it may read anyway.
+    /// Reads the pinned response to a request. This checks no permission: the caller must send a
+    /// client only bytes that it may already read.
     pub(crate) async fn read_pinned_unchecked(
         &self,
         request: &FetchRequest,
@@ -163,17 +163,18 @@ impl Fetcher {
     }
 
     /// Reads the pinned response that replaces the origin's response, if the client may get one.
+    /// `is_in_doubt` means that the content may have become private, which a probe is checking.
     pub(crate) async fn read_pinned(
         &self,
         request: &FetchRequest,
         route: &PinnedRoute,
         lapse: OriginLapse,
+        is_in_doubt: bool,
     ) -> Option<Fetched> {
         let inner = &self.inner;
         if !lapse.is_undecided() && !inner.directory.knows_all_purges() {
             return None;
         }
-        let is_in_doubt = inner.is_in_doubt(request, lapse);
         let request = inner.resolve_branch(request, route).await?;
         let metadata = inner.find_metadata(&request);
         let pinned = metadata.as_ref().map_or(&request, |metadata| &metadata.described);
@@ -202,7 +203,7 @@ impl Fetcher {
         Some(Fetched::Object(object))
     }
 
-    /// Reads a pinned response, unless there is `evidence` that does not entitle the client to it.
+    /// Reads a pinned response. With `evidence`, it first checks that the client may read it.
     async fn read_pinned_response(
         &self,
         request: &FetchRequest,
@@ -232,7 +233,7 @@ impl Fetcher {
                 return None;
             }
         }
-        // Repairing damage would fill the pinned response's key from the origin.
+        // Do not repair damaged chunks: that would fill the pinned response's key from the origin.
         Some(FetchedObject { head: Arc::new(head), ..found.with_body(inner, read, false) })
     }
 }

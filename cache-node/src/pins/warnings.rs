@@ -4,8 +4,8 @@
 //! server, and a pin may have no client for weeks. So a node that is asked for the state of pins also
 //! probes a few of them as a guest, and all of them once a result has changed.
 //!
-//! Invariant: these probes only warn. If they closed pins, an upstream that sends 401s for an hour would
-//! disable all its pins for the outage that follows.
+//! Invariant: these probes only warn. If they stopped pins from serving guests, an upstream that
+//! sends 401s for an hour would disable all its pins for the outage that follows.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use shoal_http::config::access::OutagePolicy;
 use shoal_http::site::Site;
 use shoal_proto::wire::v1::{PinPhase, PinRecord};
 
-use super::{PinCalls, open_description};
+use super::{PinCalls, decrypt_description};
 
 /// The pause between two rounds of probes, and the longest time for probing all pins.
 const ROUND_PAUSE: Duration = Duration::from_secs(60);
@@ -57,7 +57,7 @@ impl GuestRefusals {
     }
 }
 
-/// PURE.
+/// PURE. Why clients cannot pull a pin. `is_refused` is the result of the last probe.
 fn choose_warning(site: &Site, record: &PinRecord, is_refused: bool) -> Option<&'static str> {
     if record.is_open || record.phase() != PinPhase::Complete || !site.origin_authorizes() {
         return None;
@@ -97,7 +97,7 @@ impl PinCalls {
         let mut records = self.list_public_records();
         records.retain(|record| {
             refused.contains(&record.serial)
-                || ids.contains(&open_description(&self.keeper.parts.sealer, record).id)
+                || ids.contains(&decrypt_description(&self.keeper.parts.sealer, record).id)
         });
         let _ = tokio::time::timeout(PROBE_WAIT, self.probe_all(records)).await;
     }
@@ -117,7 +117,7 @@ impl PinCalls {
 
     /// Returns whether the result has changed; `None` if there is none.
     async fn probe(&self, record: Arc<PinRecord>) -> Option<bool> {
-        let pin = open_description(&self.keeper.parts.sealer, &record);
+        let pin = decrypt_description(&self.keeper.parts.sealer, &record);
         // Only images and models have a first URL that every client requests.
         if pin.resolved.is_empty() {
             return None;

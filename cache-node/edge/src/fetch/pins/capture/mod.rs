@@ -4,6 +4,8 @@
 //! Invariants: only a complete `200` is captured, and only in the version that its name was expanded
 //! for. Purges of the URL, its prefixes and its tags cover the pinned response.
 
+mod client;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -23,11 +25,14 @@ use shoal_http::upstream::hub_api::{COMMIT_HEADER, read_commit};
 use shoal_proto::manifest::chunk_size_for;
 use shoal_proto::{Freshness, Header, Labels, ObjectHead, ObjectId, ObjectKey};
 
+use super::guests::GuestProof;
 use crate::clock;
 use crate::directory::{Directory, PinnedObject};
+use crate::fetch::heap::on_heap;
+use crate::fetch::request::guest::collect_body;
+use crate::fetch::sources::verify::verify_passed;
 use crate::fetch::{
-    BaseRequest, BodyStream, FetchRequest, Fetched, Fetcher, GuestProof, Lookup, NodeClient,
-    OriginResponse, collect_body, on_heap, verify_passed,
+    BaseRequest, BodyStream, FetchRequest, Fetched, Fetcher, Lookup, NodeClient, OriginResponse,
 };
 use crate::store::{Store, StoredObject};
 use crate::usage::NameRecords;
@@ -43,8 +48,8 @@ const CHANGED: &str = "the content changed after its name was resolved; pin it a
 /// What a pin keeps for one request.
 #[derive(Debug)]
 pub struct CapturedRequest {
-    /// The objects on this node that answer the request. They are not protected yet. The outdated
-    /// entry of a sitemap has none.
+    /// The objects on this node that answer the request. They are not protected from eviction yet.
+    /// Empty for a sitemap's entry that no longer exists.
     pub objects: Vec<PinnedObject>,
     /// The origin authorises each client, and shows this response to clients without credentials.
     pub is_public: bool,
@@ -54,7 +59,8 @@ pub struct CapturedRequest {
 struct CapturedResponse {
     head: ObjectHead,
     body: BodyStream,
-    /// The cache does not store it, because nothing identifies its content.
+    /// It is a document of the upstream's API. The cache does not store it, because it has no
+    /// validator.
     is_document: bool,
 }
 
@@ -152,7 +158,7 @@ impl PinCapturer {
         self.names.record_prefetch((&url.site, &url.authority, &url.target), &head);
         let is_public = on_heap(|| self.client.is_public(&request, &head, proof)).await?;
         let request = if named.source.is_some() {
-            // A tag does not have the lifetime of a digest.
+            // The response was fetched by digest, and its long lifetime must not apply to the tag.
             head.headers.retain(|it| !matches!(it.name.as_str(), "cache-control" | "expires"));
             self.client.describe_named(&named.url)
         } else {
@@ -164,14 +170,15 @@ impl PinCapturer {
         if let Some(target) = &named.branch_target {
             version.extend(target.as_bytes());
             head.labels =
-                responses::merge_labels(self.label_target(&request, target), &head.labels);
+                responses::merge_labels(self.build_target_labels(&request, target), &head.labels);
         }
         request.site.stamp_pinned(&mut head.headers);
         let headers = PinHeader { body }.add_to(&request.site, head.headers, is_document);
         let lookup = self.client.lookup_key(&request);
         let key = responses::response_key(&self.secret, &lookup, &version, &headers);
         let length = if body.is_some() { Some(0) } else { head.length };
-        let pinned = make_lasting(ObjectHead { key, headers, length, fence_position, ..head });
+        let pinned =
+            set_pinned_lifetime(ObjectHead { key, headers, length, fence_position, ..head });
         if body.is_none() {
             let url = (&*url.site, &*url.authority, &*url.target);
             self.names.record_snapshot(url, head.key, key);
@@ -189,12 +196,12 @@ impl PinCapturer {
             object: stored.object_id(),
             bytes: stored.manifest().length(),
         };
-        let body = body.map(|body| self.list_body(&request, body));
+        let body = body.map(|body| self.build_body_entry(&request, body));
         let objects = std::iter::once(pinned).chain(body).chain(metadata).collect();
         Ok(CapturedRequest { objects, is_public })
     }
 
-    /// Returns `None` for the outdated entry of a sitemap.
+    /// Fetches the response to pin. Returns `None` for a sitemap's entry that no longer exists.
     async fn fetch_for_pin(
         &self,
         named: &NamedRequest,
@@ -317,7 +324,7 @@ impl PinCapturer {
     }
 
     /// The labels by which purges of another target of the request's site match an object.
-    fn label_target(&self, request: &FetchRequest, target: &str) -> Labels {
+    fn build_target_labels(&self, request: &FetchRequest, target: &str) -> Labels {
         let BaseRequest { site, client_authority, .. } = &*request.base;
         let labels = label::labels(&self.secret, site.name(), target, (&HeaderMap::new(), &[]));
         let urls = keys_of_all_versions(&self.secret, site, client_authority, target);
@@ -325,7 +332,11 @@ impl PinCapturer {
     }
 
     /// The entry of the object that has a pinned response's body, given its key, id and length.
-    fn list_body(&self, request: &FetchRequest, body: (ObjectKey, ObjectId, u64)) -> PinnedObject {
+    fn build_body_entry(
+        &self,
+        request: &FetchRequest,
+        body: (ObjectKey, ObjectId, u64),
+    ) -> PinnedObject {
         let (key, object, bytes) = body;
         // List manifests under their repository, so that a refusal of any tag finds the
         // repository's pins.
@@ -355,7 +366,7 @@ impl PinCapturer {
 }
 
 /// Gives the head of a pinned response its lifetime, and the chunk size for its length.
-fn make_lasting(head: ObjectHead) -> ObjectHead {
+fn set_pinned_lifetime(head: ObjectHead) -> ObjectHead {
     let freshness = Freshness {
         response_time_ms: clock::unix_ms(),
         lifetime_ms: PINNED_LIFETIME_MS,

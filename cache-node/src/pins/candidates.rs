@@ -14,12 +14,12 @@ const DEFAULT_REPAIR_AFTER: Duration = Duration::from_secs(120);
 
 /// Tracks how long nodes have been down.
 #[derive(Debug)]
-pub(super) struct KeeperRoster {
+pub(super) struct KeeperCandidates {
     repair_after: Duration,
     down_since: HashMap<NodeId, Duration>,
 }
 
-impl KeeperRoster {
+impl KeeperCandidates {
     pub(super) fn new(repair_after: Duration) -> Self {
         let repair_after = if repair_after.is_zero() { DEFAULT_REPAIR_AFTER } else { repair_after };
         Self { repair_after, down_since: HashMap::new() }
@@ -57,11 +57,11 @@ mod tests {
             Member { draining: true, ..node(3) },
         ];
         let view = ClusterView { members: members.into(), ..Default::default() };
-        let mut roster = KeeperRoster::new(Duration::from_secs(10));
+        let mut candidates = KeeperCandidates::new(Duration::from_secs(10));
         let up = KeeperCandidate { id: NodeId(1), zone: 0, is_up: true, weight: None };
         let down = KeeperCandidate { id: NodeId(2), zone: 1, is_up: false, weight: None };
-        assert_eq!(roster.update(Duration::from_secs(5), &view), [up, down]);
-        assert_eq!(roster.update(Duration::from_secs(14), &view), [up, down]);
-        assert_eq!(roster.update(Duration::from_secs(15), &view), [up]);
+        assert_eq!(candidates.update(Duration::from_secs(5), &view), [up, down]);
+        assert_eq!(candidates.update(Duration::from_secs(14), &view), [up, down]);
+        assert_eq!(candidates.update(Duration::from_secs(15), &view), [up]);
     }
 }

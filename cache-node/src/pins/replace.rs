@@ -1,5 +1,5 @@
 //! Replaces a pin by a new pin of the same version, using ordinary index changes. This changes the
-//! number of copies, or clears the purge flag. Cached objects need no request to the upstream.
+//! number of copies, or clears the mark of a purge. Cached objects need no request to the upstream.
 //!
 //! Invariants: the replacement becomes complete only if its objects exist, and the old pin has not been
 //! removed or purged meanwhile. The replacement never grants wider read access than the old pin.
@@ -16,13 +16,13 @@ use shoal_tier::pins::{PinnedObject, encode_page};
 use super::build::BuildRegistration;
 use super::failure::{PinBuildFailure, quota_error};
 use super::place::STALLED_AFTER;
-use super::{PinKeeper, TICK, open_description, sealing_key};
+use super::{PinKeeper, TICK, decrypt_description, sealing_key};
 use crate::admin::ControlError;
 use crate::copies::wait::{CopyWait, estimate_transfer_time};
 
 /// A replacement whose record is in the index.
-pub(super) struct PinRelisting {
-    /// The old record, with the copies of the new one.
+pub(super) struct PinReplacement {
+    /// The old record, with the new number of copies.
     pub(super) wanted: PinRecord,
     /// The objects that the new record has so far, and the number of their pages.
     objects: Vec<PinnedObject>,
@@ -33,16 +33,16 @@ pub(super) struct PinRelisting {
 impl PinKeeper {
     /// Begins to replace the pin that has the serial of `wanted`. Without `quota_bytes`, the replacement
     /// is automatic, and inherits the quota that was granted to the old pin.
-    pub(super) async fn begin_relisting(
+    pub(super) async fn begin_replacement(
         self: &Arc<Self>,
         wanted: PinRecord,
         quota_bytes: Option<u64>,
-    ) -> Result<PinRelisting, ControlError> {
+    ) -> Result<PinReplacement, ControlError> {
         let registration = self.register_build()?;
         let sealer = &self.parts.sealer;
         let description = v1::PinDescription {
             is_automatic: quota_bytes.is_none(),
-            ..open_description(sealer, &wanted)
+            ..decrypt_description(sealer, &wanted)
         };
         let quota_bytes = quota_bytes.unwrap_or(u64::MAX);
         let record = PinRecord {
@@ -54,21 +54,21 @@ impl PinKeeper {
         };
         match self.change(registration.serial, quota_bytes, Change::Begin(record)).await? {
             Some(refusal) => Err(quota_error(refusal)),
-            None => Ok(PinRelisting { wanted, objects: Vec::new(), pages: 0, registration }),
+            None => Ok(PinReplacement { wanted, objects: Vec::new(), pages: 0, registration }),
         }
     }
 
     /// Begins an automatic replacement. It never overwrites a running build, or a failure that a caller
     /// may not have seen yet.
-    pub(super) async fn begin_own_relisting(
+    pub(super) async fn begin_automatic_replacement(
         self: &Arc<Self>,
         record: &PinRecord,
-    ) -> Result<PinRelisting, String> {
+    ) -> Result<PinReplacement, String> {
         let is_replacing = |it: &Arc<PinRecord>| {
             it.id_hash == record.id_hash
                 && match it.phase() {
                     PinPhase::Building => true,
-                    PinPhase::Failed => !open_description(&self.parts.sealer, it).is_automatic,
+                    PinPhase::Failed => !decrypt_description(&self.parts.sealer, it).is_automatic,
                     PinPhase::Complete => false,
                 }
         };
@@ -78,49 +78,50 @@ impl PinKeeper {
         {
             return Err("the pin is being replaced or removed".to_owned());
         }
-        self.begin_relisting(record.clone(), None).await.map_err(|error| error.message)
+        self.begin_replacement(record.clone(), None).await.map_err(|error| error.message)
     }
 
-    /// Completes a replacement once `objects` have all their copies, or records why they have not.
-    pub(super) async fn run_relisting(
+    /// Completes a replacement once `objects` have all their copies, or records the error.
+    pub(super) async fn run_replacement(
         self: Arc<Self>,
-        mut relisting: PinRelisting,
+        mut replacement: PinReplacement,
         objects: Vec<PinnedObject>,
     ) {
-        let listed = self.list_objects(&mut relisting, &objects).await;
-        if self.end_relisting(&relisting, listed, relisting.wanted.copies as usize).await {
-            self.keep_precedence(&relisting).await;
+        let listed = self.add_objects(&mut replacement, &objects).await;
+        if self.finish_replacement(&replacement, listed, replacement.wanted.copies as usize).await {
+            self.replace_newer_pins(&replacement).await;
         }
     }
 
     /// Adds objects to a replacement.
-    pub(super) async fn list_objects(
+    pub(super) async fn add_objects(
         &self,
-        relisting: &mut PinRelisting,
+        replacement: &mut PinReplacement,
         objects: &[PinnedObject],
     ) -> Result<(), String> {
         for page in objects.chunks(PIN_PAGE_OBJECTS_MAX) {
             let added =
-                v1::PinPage { serial: 0, number: relisting.pages, objects: encode_page(page) };
-            self.change_or_explain(relisting.registration.serial, Change::AddPage(added)).await?;
-            relisting.pages += 1;
-            relisting.objects.extend(page);
+                v1::PinPage { serial: 0, number: replacement.pages, objects: encode_page(page) };
+            self.change_reserved_pin(replacement.registration.serial, Change::AddPage(added))
+                .await?;
+            replacement.pages += 1;
+            replacement.objects.extend(page);
         }
         Ok(())
     }
 
-    /// Completes a replacement whose objects were `listed`, once each has `needed` copies. Otherwise
-    /// records the error, and returns false.
-    pub(super) async fn end_relisting(
+    /// Completes a replacement once each object has `needed` copies. `listed` is the result of adding
+    /// the objects. After an error, records it and returns false.
+    pub(super) async fn finish_replacement(
         &self,
-        relisting: &PinRelisting,
+        replacement: &PinReplacement,
         listed: Result<(), String>,
         needed: usize,
     ) -> bool {
-        let serial = relisting.registration.serial;
+        let serial = replacement.registration.serial;
         self.protection.lock().await.captured.remove(&serial);
         let ended = match listed {
-            Ok(()) => self.complete_relisting(relisting, needed).await,
+            Ok(()) => self.complete_replacement(replacement, needed).await,
             Err(message) => Err(message.into()),
         };
         if let Err(failure) = &ended
@@ -134,38 +135,38 @@ impl PinKeeper {
         // The pin may have been removed just before the replacement began.
         let has_failed = self.find_record(serial).is_some_and(|it| it.phase() == PinPhase::Failed);
         if has_failed
-            && self.find_record(relisting.wanted.serial).is_none()
+            && self.find_record(replacement.wanted.serial).is_none()
             && let Err(error) = self.change(serial, 0, Change::Remove(v1::PinMark {})).await
         {
             tracing::debug!(%error, "the failure of a removed pin stays listed");
         }
-        self.needs_sweep.store(true, Ordering::Relaxed);
+        self.needs_release.store(true, Ordering::Relaxed);
         ended.is_ok()
     }
 
     /// Preserves the order of pins with the same name. The newest pin serves requests, and a replacement
     /// becomes the newest, so pins that were newer than the old pin are replaced too.
-    pub(super) async fn keep_precedence(
+    pub(super) async fn replace_newer_pins(
         self: &Arc<Self>,
-        PinRelisting { wanted, registration, .. }: &PinRelisting,
+        PinReplacement { wanted, registration, .. }: &PinReplacement,
     ) {
         let directory = &self.parts.directory;
         let sealer = &self.parts.sealer;
-        let name = open_description(sealer, wanted).name;
+        let name = decrypt_description(sealer, wanted).name;
         let mut newer: Vec<_> =
             directory.read_pins(|pins| pins.records().iter().cloned().collect());
         newer.retain(|it| {
             (it.phase() == PinPhase::Complete && !it.is_purged)
                 && (it.began_position > wanted.began_position && it.serial != registration.serial)
-                && (it.site == wanted.site && open_description(sealer, it).name == name)
+                && (it.site == wanted.site && decrypt_description(sealer, it).name == name)
         });
         newer.sort_by_key(|record| record.began_position);
         for record in newer {
             let objects = directory.read_pins(|pins| pins.objects(record.serial).to_vec());
             let mut is_replaced = false;
-            if let Ok(mut relisting) = self.begin_own_relisting(&record).await {
-                let listed = self.list_objects(&mut relisting, &objects).await;
-                is_replaced = self.end_relisting(&relisting, listed, 1).await;
+            if let Ok(mut replacement) = self.begin_automatic_replacement(&record).await {
+                let listed = self.add_objects(&mut replacement, &objects).await;
+                is_replaced = self.finish_replacement(&replacement, listed, 1).await;
             }
             if !is_replaced {
                 tracing::warn!(
@@ -176,30 +177,30 @@ impl PinKeeper {
         }
     }
 
-    async fn complete_relisting(
+    async fn complete_replacement(
         &self,
-        relisting: &PinRelisting,
+        replacement: &PinReplacement,
         needed: usize,
     ) -> Result<(), PinBuildFailure> {
-        let PinRelisting { wanted, registration, .. } = relisting;
+        let PinReplacement { wanted, registration, .. } = replacement;
         let directory = &self.parts.directory;
         let serial = registration.serial;
         directory.update_pins().await.map_err(|error| error.message)?;
-        let fewest = self.wait_for_copies(relisting, needed).await?;
-        directory.report_guests().await.map_err(|error| error.message)?;
+        let fewest = self.wait_for_copies(replacement, needed).await?;
+        directory.report_guest_refusals().await.map_err(|error| error.message)?;
         directory.update_pins().await.map_err(|error| error.message)?;
         let old = self.find_record(wanted.serial).ok_or("the pin was removed meanwhile")?;
         if old.is_purged && !wanted.is_purged {
             return Err("some of the content was purged meanwhile".into());
         }
         let completion = v1::PinCompletion { is_public: wanted.is_public && !old.is_refused };
-        self.change_or_explain(serial, Change::Complete(completion)).await?;
+        self.change_reserved_pin(serial, Change::Complete(completion)).await?;
         if old.is_refused {
-            self.change_or_explain(serial, Change::GuestsRefused(true)).await?;
+            self.change_reserved_pin(serial, Change::GuestsRefused(true)).await?;
         }
         if fewest < wanted.copies {
             let health = v1::PinHealth { copies_present: fewest, missing_objects: 0 };
-            self.change_or_explain(serial, Change::Health(health)).await?;
+            self.change_reserved_pin(serial, Change::Health(health)).await?;
         }
         self.needs_audit.store(true, Ordering::Relaxed);
         Ok(())
@@ -208,12 +209,12 @@ impl PinKeeper {
     /// Returns the fewest copies of any object, once that is at least `needed`.
     async fn wait_for_copies(
         &self,
-        relisting: &PinRelisting,
+        replacement: &PinReplacement,
         needed: usize,
     ) -> Result<u32, PinBuildFailure> {
-        let copies = relisting.wanted.copies as usize;
+        let copies = replacement.wanted.copies as usize;
         let mut fewest = copies;
-        for page in relisting.objects.chunks(PIN_PAGE_OBJECTS_MAX) {
+        for page in replacement.objects.chunks(PIN_PAGE_OBJECTS_MAX) {
             let mut best = 0;
             let mut wait = CopyWait::begin(Backoff::new(TICK, TICK));
             loop {
@@ -229,10 +230,10 @@ impl PinKeeper {
                     best = total;
                     wait.record_progress();
                 }
-                let open_bytes: u64 =
+                let missing_bytes: u64 =
                     counts.iter().filter(|it| it.1 < needed).map(|it| it.0.bytes).sum();
-                let patience = STALLED_AFTER + estimate_transfer_time(open_bytes);
-                if wait.is_stalled(patience) {
+                let stall_timeout = STALLED_AFTER + estimate_transfer_time(missing_bytes);
+                if wait.is_stalled(stall_timeout) {
                     return Err(PinBuildFailure::too_few_copies(present, copies));
                 }
                 wait.pause().await;
@@ -241,8 +242,8 @@ impl PinKeeper {
         Ok(fewest as u32)
     }
 
-    /// Changes a pin whose room in the quota is reserved.
-    async fn change_or_explain(&self, serial: u64, change: Change) -> Result<(), String> {
+    /// Changes a pin whose room in the quota is already reserved. Returns a refusal as an error.
+    async fn change_reserved_pin(&self, serial: u64, change: Change) -> Result<(), String> {
         let refusal = self.change(serial, u64::MAX, change).await.map_err(|error| error.message)?;
         refusal.map_or(Ok(()), Err)
     }

@@ -1,9 +1,9 @@
 //! Tracks whether *guests*, meaning clients without credentials, may read a pin.
 //!
-//! A pin is public if a guest could read all of its content when it was built. Like a site's record
-//! of public content, that ends when the origin refuses a guest; but the index keeps the fact, so
-//! eviction cannot undo it. A registry grants access per repository, so its pins become public again
-//! once a guest may read the repository.
+//! A pin is public if a guest could read all of its content when it was built. It stops being public
+//! when the origin refuses a guest. The index records that refusal, so eviction cannot undo it. A
+//! registry grants access per repository, so its pins become public again once a guest may read the
+//! repository.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ pub(crate) enum GuestProof {
     SameVersion,
     /// Any document: the captured one was requested without credentials too.
     AnyDocument,
-    /// These bytes. A weak entity-tag may be the same although a document names its reader.
+    /// Exactly these bytes. Two users may get different documents with the same weak entity-tag.
     SameDocument(Bytes),
 }
 
@@ -46,7 +46,7 @@ impl FetcherState {
         std::iter::once(self.lookup_key(request)).chain(self.repository_key(request)).collect()
     }
 
-    /// What is known about the pins of a request's URL and repository.
+    /// Whether guests may read the pins of a request's URL and repository.
     pub(crate) fn find_guest_access(&self, request: &FetchRequest) -> GuestAccess {
         if !request.site.origin_authorizes() {
             // A refusal of the site's own secret says nothing about guests.
@@ -87,9 +87,9 @@ impl FetcherState {
         let locator = permission.locator(policy);
         let decision = may_serve(policy, &permission, PermissionBasis::Current, head, locator);
         // A guest may be redirected to another file with the same entity-tag.
-        let is_same_place =
+        let is_same_location =
             locator.is_none() || request.with_locator(&self.secret, locator).key == head.key;
-        Ok(decision == AccessDecision::Serve && is_same_place)
+        Ok(decision == AccessDecision::Serve && is_same_location)
     }
 
     /// The head with which a public pin answers a request.
@@ -103,8 +103,8 @@ impl FetcherState {
         PinHeader::split(found.head()).map(|(_, head)| head)
     }
 
-    /// Whether the request is for a registry that lists the repository's tags for a guest; `None`
-    /// if the registry cannot decide.
+    /// Whether the request is for a registry that lists the repository's tags for a guest; `None` if
+    /// that request fails.
     pub(crate) async fn shows_repository(&self, request: &FetchRequest) -> Option<bool> {
         let Some(tags) = responses::tags_target(&request.policy, &request.target) else {
             return Some(false);

@@ -28,7 +28,7 @@ pub(crate) struct UnlabelledObject {
 
 /// The keys and labels of all pinned objects.
 #[derive(Debug, Default)]
-pub(crate) struct PinTargets {
+pub(crate) struct PinPurgeTable {
     /// A label or the prefix of a key, and the serial of a pin that has it.
     by_hash: BTreeSet<(u64, u64)>,
     /// Per pin, the number of pages that were added.
@@ -38,7 +38,7 @@ pub(crate) struct PinTargets {
     pub(crate) fingerprint: u64,
 }
 
-impl PinTargets {
+impl PinPurgeTable {
     /// Forgets the pins that have no objects any more.
     pub(crate) fn retain(&mut self, records: &PinRecords) {
         let before = self.pages.len();
@@ -113,14 +113,14 @@ mod tests {
     #[test]
     fn a_purge_finds_the_pins_of_its_key_label_or_site_and_no_others() {
         let mut records = PinRecords::default();
-        let mut targets = PinTargets::default();
+        let mut table = PinPurgeTable::default();
         for (serial, site, every_tag) in [(1, "a", false), (2, "a", true), (3, "b", true)] {
             records.insert(PinRecord { serial, site: site.into(), pages: 1, ..Default::default() });
             let labels = Some(v1::Labels { hashes: vec![10 * serial], every_tag });
-            let object = targets.add_page(serial, &[pinned(serial).key])[0];
-            targets.add_labels(object, None);
-            assert_eq!(targets.take_unlabelled(9), [object]);
-            targets.add_labels(object, Some(v1::IndexHead { labels, ..Default::default() }));
+            let object = table.add_page(serial, &[pinned(serial).key])[0];
+            table.add_labels(object, None);
+            assert_eq!(table.take_unlabelled(9), [object]);
+            table.add_labels(object, Some(v1::IndexHead { labels, ..Default::default() }));
         }
         for (matcher, expected) in [
             (Matcher::Key(pinned(3).key), &[3][..]),
@@ -130,11 +130,10 @@ mod tests {
             (Matcher::Tag("a".into(), 99), &[2]),
             (Matcher::Site("a".into()), &[1, 2]),
         ] {
-            let found: Vec<_> =
-                targets.find(&records, &matcher).iter().map(|it| it.serial).collect();
+            let found: Vec<_> = table.find(&records, &matcher).iter().map(|it| it.serial).collect();
             assert_eq!(found, expected, "{matcher:?}");
         }
-        targets.retain(&PinRecords::default());
-        assert!(targets.by_hash.is_empty() && targets.count_pages(1) == 0);
+        table.retain(&PinRecords::default());
+        assert!(table.by_hash.is_empty() && table.count_pages(1) == 0);
     }
 }

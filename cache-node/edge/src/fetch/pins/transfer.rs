@@ -1,7 +1,7 @@
 //! Gets pinned objects from other nodes, whatever their age. The origin is never asked.
 //!
 //! Invariant: a node that may have missed a purge accepts an old object only if its pin is not
-//! marked as purged, or the index vouches for the object.
+//! marked as purged, or the index still lists the object.
 
 use std::sync::Arc;
 
@@ -57,7 +57,7 @@ impl FetcherState {
 }
 
 impl FlightJob {
-    /// Pulls a pinned object like one that is handed off.
+    /// Pulls a pinned object as if another node had requested a copy.
     async fn pull_pinned(mut self, object: ObjectId) {
         let key = self.key();
         self.flight.mark_decided();
@@ -65,14 +65,14 @@ impl FlightJob {
         let holder = self.inner.directory.node_id();
         let copy = CopyRequest::for_stored(key, object, holder, self.request.site.name());
         self.purpose = FlightPurpose::Copy(Box::new(copy));
-        self.vouch_for(object).await;
+        self.check_against_index(object).await;
         let indexed = self.inner.directory.find_chunk_holders(&key, &object).await;
         let indexed = indexed.into_iter().map(|holder| holder.member).collect();
         let mut pulls = PullState::default();
         let mut last = PeerPull::new(&mut self, &mut pulls)
             .pull(ObjectHolders::from_nodes(object, indexed))
             .await;
-        // The index learns late of a keeper that returns.
+        // The index may not list a keeper yet that has just returned.
         if let FlightStep::NextSource = last {
             let guessed = self.inner.directory.guess_keepers(&key);
             last = PeerPull::new(&mut self, &mut pulls)
@@ -93,22 +93,23 @@ impl FlightJob {
             return;
         };
         // The flight would mistake a partial copy, or another version, for the complete copy.
-        let is_in_the_way = |(id, held): (ObjectId, Option<Vec<u8>>)| {
+        let must_remove = |(id, held): (ObjectId, Option<Vec<u8>>)| {
             (id != object || held.is_some()) && !store.is_protected(&key, id)
         };
-        if store.holding(&key).is_some_and(is_in_the_way)
+        if store.holding(&key).is_some_and(must_remove)
             && let Err(error) = store.remove(&key).await
         {
             tracing::warn!(%error, "an incomplete copy of a pinned object could not be removed");
         }
-        self.vouch_for(object).await;
+        self.check_against_index(object).await;
     }
 
-    /// Has the index check an object of a purged pin, since it may be older than all purges that this
-    /// node remembers.
-    async fn vouch_for(&mut self, object: ObjectId) {
+    /// Asks the index whether an object of a purged pin is still valid. The object may be older than
+    /// all purges that this node remembers.
+    async fn check_against_index(&mut self, object: ObjectId) {
         let directory = &self.inner.directory;
-        if !directory.has_session_lease() || directory.find_pin_check(&self.key()).is_some() {
+        if !directory.has_session_lease() || directory.find_unpurged_position(&self.key()).is_some()
+        {
             return;
         }
         let indexed = self.inner.directory.lookup(self.key(), self.request.site.name()).await;

@@ -1,10 +1,11 @@
-//! Changes pins, and keeps this node's mirror of them.
+//! A node's side of the calls about pins: changes pins, and keeps this node's mirror of them up to
+//! date.
 //!
 //! An update reads the records that have changed since the last one. The index keeps no trace of a
 //! removed pin: if the fingerprints differ afterwards, the update also reads the list of all
 //! serials, and as a last resort all records.
 //!
-//! `file` keeps the mirror on disk, and `purges` tells peers of purged pins.
+//! `file` keeps the mirror on disk, and `purges` notifies peers of purged pins.
 
 mod file;
 mod purges;
@@ -20,10 +21,9 @@ use shoal_proto::limits::{
 use shoal_proto::wire::v1;
 use shoal_proto::{ObjectHead, ObjectId, ObjectKey, RpcError};
 
-pub(super) use self::file::FILE;
+pub(crate) use self::file::FILE;
 use self::file::PinsFile;
-use super::homes::{Deadline, SuperNodeClient};
-use super::{Directory, FenceTable};
+use crate::directory::{Deadline, Directory, FenceTable, SuperNodeClient};
 use crate::membership::Member;
 use crate::ms;
 use crate::pins::copies::{describe_candidates, select_targets};
@@ -37,29 +37,31 @@ const GUESSED_KEEPERS_MAX: usize = 16;
 
 /// This node's knowledge of pins.
 #[derive(Debug, Default)]
-pub(super) struct KnownPins {
+pub(crate) struct KnownPins {
     mirror: RwLock<PinMirror>,
     /// The mirror has a record. Requests read only this flag in a cluster without pins.
     has_records: AtomicBool,
     /// The fingerprint in the last reply to a heartbeat.
-    pub(super) announced: AtomicU64,
+    index_fingerprint: AtomicU64,
     /// The position and serial of the last record that was read. Locked during an update.
-    pub(super) cursor: tokio::sync::Mutex<(u64, u64)>,
-    /// The positions of the purges that removed protected objects, until their pins are marked.
-    pub(super) purged: Mutex<HashMap<ObjectKey, u64>>,
+    cursor: tokio::sync::Mutex<(u64, u64)>,
+    /// Per protected object that a purge has removed, the position of that purge. An entry stays
+    /// until the index has marked the pins of the object as purged.
+    unreported_purges: Mutex<HashMap<ObjectKey, u64>>,
     /// The mirror reflects all purges up to this position.
     checked_position: AtomicU64,
     /// Fences that other nodes have reported since the session lease expired. The list may have gaps,
     /// so it does not advance this node's position.
     missed_fences: RwLock<FenceTable>,
-    /// The mirror's digest when peers were last told of purged pins. Locked meanwhile.
-    pub(super) digest_told_to_peers: tokio::sync::Mutex<u64>,
-    pub(super) file: PinsFile,
+    /// The mirror's digest when peers were last notified of purged pins. Locked while they are
+    /// notified.
+    announced_digest: tokio::sync::Mutex<u64>,
+    file: PinsFile,
 }
 
 impl KnownPins {
     /// Loads the mirror that an earlier process has saved. It reflected all purges up to `position`.
-    pub(super) fn open(path: Option<PathBuf>, position: u64) -> Self {
+    pub(crate) fn open(path: Option<PathBuf>, position: u64) -> Self {
         let (mirror, file) = PinsFile::open(path);
         let has_records = mirror.records().iter().next().is_some();
         Self {
@@ -69,6 +71,11 @@ impl KnownPins {
             file,
             ..Self::default()
         }
+    }
+
+    /// Records the fingerprint that a super-node has reported for the index's pins.
+    pub(crate) fn set_index_fingerprint(&self, fingerprint: u64) {
+        self.index_fingerprint.store(fingerprint, Ordering::Relaxed);
     }
 }
 
@@ -98,9 +105,10 @@ impl Directory {
         self.pins.checked_position.load(Ordering::Relaxed)
     }
 
-    /// If a pin has an object under `key`: the position up to which no purge has covered it.
-    pub fn find_pin_check(&self, key: &ObjectKey) -> Option<u64> {
-        // Read first, since the mirror is updated first.
+    /// The log position up to which the pinned object under `key` is known not to be purged; `None`
+    /// if no unpurged pin has such an object.
+    pub fn find_unpurged_position(&self, key: &ObjectKey) -> Option<u64> {
+        // An update changes the mirror before the position, so read them in the opposite order.
         let checked = self.pins_checked_position();
         (self.has_pins() && self.read_pins(|pins| pins.are_all_purged(key)) == Some(false))
             .then_some(checked)
@@ -119,7 +127,7 @@ impl Directory {
     }
 
     /// Adds fences that another node has reported.
-    pub(super) fn add_missed_fences(&self, fences: &[v1::Fence]) {
+    fn add_missed_fences(&self, fences: &[v1::Fence]) {
         let mut missed = self.pins.missed_fences.write();
         fences.iter().for_each(|fence| missed.add(fence));
     }
@@ -138,12 +146,12 @@ impl Directory {
     /// Records that a purge removes a protected object. The caller must not have locked the fences.
     pub fn note_purged(&self, head: &ObjectHead) {
         if let Some(position) = self.fences(|fences| fences.find_hard_fence(&head.into())) {
-            self.pins.purged.lock().insert(head.key, position);
+            self.pins.unreported_purges.lock().insert(head.key, position);
         }
     }
 
-    /// Marks the pins that purges have affected on this node. The mirror must have been read: a
-    /// node that starts applies the purges that it has missed before it knows the pins.
+    /// Marks in the index the pins whose objects a purge has removed from this node. Call it only
+    /// with a current mirror, because a starting node applies missed purges before it knows the pins.
     ///
     /// # Errors
     /// When the tier could not commit it in time; the remaining pins are marked by the next call.
@@ -151,12 +159,12 @@ impl Directory {
         if self.is_restoring_pins() {
             return Ok(());
         }
-        let purged = self.pins.purged.lock().clone();
+        let purged = self.pins.unreported_purges.lock().clone();
         for serial in self.read_pins(|pins| pins.find_purged_pins(&purged)) {
             let change = Some(v1::change_pin::Change::Purged(v1::PinMark {}));
             self.change_pin(v1::ChangePin { quota_bytes: 0, serial, change }).await?;
         }
-        let mut unreported = self.pins.purged.lock();
+        let mut unreported = self.pins.unreported_purges.lock();
         unreported.retain(|key, position| purged.get(key) != Some(&*position));
         unreported.shrink_to_fit();
         Ok(())
@@ -176,7 +184,7 @@ impl Directory {
     }
 
     /// Records whether the origin refuses guests, for the pins that have one of the lookup
-    /// keys. It applies on this node at once, and on others after [`Directory::report_guests`].
+    /// keys. It applies on this node at once, and on others after [`Directory::report_guest_refusals`].
     pub fn note_guests(&self, lookups: &[ObjectKey], is_refused: bool) {
         self.pins.mirror.write().note_guests(lookups, is_refused);
     }
@@ -185,7 +193,7 @@ impl Directory {
     ///
     /// # Errors
     /// When the tier could not commit it in time; the next call tries again.
-    pub async fn report_guests(&self) -> Result<(), RpcError> {
+    pub async fn report_guest_refusals(&self) -> Result<(), RpcError> {
         let noted = self.read_pins(|pins| pins.unreported_refusals.clone());
         if noted.is_empty() {
             return Ok(());
@@ -200,15 +208,15 @@ impl Directory {
         Ok(())
     }
 
-    /// Whether a super-node has reported pins that differ from the mirror's, or missed purges may have
-    /// marked some.
+    /// Whether a super-node has reported pins that differ from the mirror's, or this node may have
+    /// missed the purge of a pin.
     pub fn are_pins_outdated(&self) -> bool {
-        self.pins.announced.load(Ordering::Relaxed) != self.pins_fingerprint()
-            || self.may_lack_pin_marks()
+        self.pins.index_fingerprint.load(Ordering::Relaxed) != self.pins_fingerprint()
+            || self.may_have_missed_pin_purges()
     }
 
-    /// Whether this node has missed purges since it last read which pins are purged.
-    pub fn may_lack_pin_marks(&self) -> bool {
+    /// Whether the fences that this node knows have a gap since it last updated its mirror.
+    pub fn may_have_missed_pin_purges(&self) -> bool {
         let checked = self.pins_checked_position();
         self.fences(|fences| fences.has_gap_after(checked))
     }
@@ -218,8 +226,7 @@ impl Directory {
     /// # Errors
     /// When the tier could not commit it in time. The change may have been made nevertheless.
     pub async fn change_pin(&self, change: v1::ChangePin) -> Result<Option<String>, RpcError> {
-        let request =
-            v1::ChangePinRequest { node_id: self.config.me.node_id, change: Some(change) };
+        let request = v1::ChangePinRequest { node_id: self.node_id().0, change: Some(change) };
         let deadline = Deadline::new(ms(2 * WRITE_DEADLINE_MS), ms(WRITE_DEADLINE_MS));
         let reply =
             self.call(&self.any_key(), deadline, &request, SuperNodeClient::change_pin).await?;
@@ -235,13 +242,13 @@ impl Directory {
         let mut wants_serials = false;
         let position = self.fence_position();
         for _ in 0..UPDATE_READS_MAX {
-            let node_id = self.config.me.node_id;
+            let node_id = self.node_id().0;
             let (after_position, after_serial) = *cursor;
             let request =
                 v1::ListPinsRequest { node_id, after_position, after_serial, wants_serials };
             let v1::ListPinsReply { records, has_more, fingerprint, serials, history } =
                 self.list_pins(&request).await?;
-            self.enter_history(history)?;
+            self.follow_index(history)?;
             self.fetch_pin_pages(&records).await?;
             *cursor = records.last().map_or(*cursor, |last| (last.position, last.serial));
             let mut mirror = self.pins.mirror.write();
@@ -254,8 +261,8 @@ impl Directory {
             if has_more {
                 continue;
             }
-            if mirror.confirm(fingerprint) {
-                self.pins.announced.store(fingerprint, Ordering::Relaxed);
+            if mirror.finish_update(fingerprint) {
+                self.pins.set_index_fingerprint(fingerprint);
                 self.pins.checked_position.store(position, Ordering::Relaxed);
                 return Ok(());
             }
@@ -271,8 +278,7 @@ impl Directory {
     /// # Errors
     /// When no super-node answers in time.
     pub async fn read_indexed_pins(&self) -> Result<Vec<v1::PinRecord>, RpcError> {
-        let mut request =
-            v1::ListPinsRequest { node_id: self.config.me.node_id, ..Default::default() };
+        let mut request = v1::ListPinsRequest { node_id: self.node_id().0, ..Default::default() };
         let mut records = HashMap::new();
         for _ in 0..UPDATE_READS_MAX {
             let reply = self.list_pins(&request).await?;
@@ -304,7 +310,7 @@ impl Directory {
         }
         for pages in missing.chunks(PIN_PAGES_PER_READ_MAX) {
             let request =
-                v1::ReadPinPagesRequest { node_id: self.config.me.node_id, pages: pages.to_vec() };
+                v1::ReadPinPagesRequest { node_id: self.node_id().0, pages: pages.to_vec() };
             let reply = self
                 .call(&self.any_key(), read_deadline(), &request, SuperNodeClient::read_pin_pages)
                 .await?;

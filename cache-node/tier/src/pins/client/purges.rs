@@ -1,6 +1,7 @@
-//! Tells peers of purged pins, so that these purges outlast the tier. The origin does not revalidate
-//! what a pin serves, so a keeper that was absent depends on its peers. Witnesses cannot do this, since
-//! they exchange the fences of one tier only. An unreachable peer delays the purge of a pin by 2 s.
+//! Notifies peers of purged pins, so that these purges still apply if all super-nodes are lost. The
+//! origin does not revalidate what a pin serves, so a keeper that was absent depends on its peers.
+//! Witnesses cannot do this, since they exchange the fences of one tier only. An unreachable peer
+//! delays the purge of a pin by 2 s.
 //!
 //! Invariant: a purge succeeds only after the requesting node's mirror shows its pins as purged, unless
 //! that mirror is being restored.
@@ -27,14 +28,11 @@ impl Directory {
 
     /// Makes the mirrors of this node and of some peers show these pins as purged.
     /// Heartbeats would announce them only after the purge has returned.
-    pub(in crate::directory) async fn announce_purged_pins(
-        &self,
-        serials: &[u64],
-    ) -> Result<(), RpcError> {
+    pub(crate) async fn announce_purged_pins(&self, serials: &[u64]) -> Result<(), RpcError> {
         if serials.is_empty() || self.is_restoring_pins() {
             return Ok(());
         }
-        let mut told = self.pins.digest_told_to_peers.lock().await;
+        let mut announced = self.pins.announced_digest.lock().await;
         let are_purged = |pins: &PinMirror| {
             serials.iter().all(|serial| pins.records().get(*serial).is_some_and(|it| it.is_purged))
         };
@@ -42,7 +40,7 @@ impl Directory {
             self.update_pins().await?;
         }
         let digest = self.read_pins(PinMirror::digest);
-        if *told != digest {
+        if *announced != digest {
             let mut calls = Vec::new();
             for peer in self.guess_keepers(&self.any_key()) {
                 calls.push(self.announce_pins(peer));
@@ -50,12 +48,13 @@ impl Directory {
             join_all(calls).await;
             // The keeper retries a failed write, and reports it. A hung disk must not block a purge.
             let _ = tokio::time::timeout(ms(RPC_DEADLINE_MS), self.save_pins()).await;
-            *told = digest;
+            *announced = digest;
         }
         Ok(())
     }
 
-    /// A peer updates its mirror before it answers a query with another fingerprint.
+    /// Sends an empty query. A peer updates its mirror whenever a query's fingerprint differs from
+    /// its own.
     async fn announce_pins(&self, peer: Member) -> Result<v1::KeepReply, RpcError> {
         let mut client =
             PinKeeperClient::new(self.channels.channel_to(&peer.cluster_address, &peer.name)?);

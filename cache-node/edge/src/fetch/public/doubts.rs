@@ -23,7 +23,7 @@ pub(crate) const DOUBT_MAX: Duration = Duration::from_secs(60);
 /// Maximum number of repositories and URLs per generation.
 const DOUBTS_MAX: usize = 4_096;
 
-/// The key of a doubt. The doubt ends when the last attempt or check drops it.
+/// Keeps a doubt open. The doubt ends when the last attempt or check drops this handle.
 pub(crate) type HeldDoubt = Arc<ObjectKey>;
 
 #[derive(Clone, Default)]
@@ -50,7 +50,7 @@ impl Doubts {
         held
     }
 
-    /// Notes that the origin still serves guests.
+    /// Records that the origin still serves guests, which ends the doubt.
     pub(crate) fn refute(&self, key: &ObjectKey, now: Instant) {
         let mut doubts = self.0.lock();
         let known = doubts.get(key).cloned().unwrap_or_default();
@@ -92,7 +92,7 @@ impl FetcherState {
             && self.doubts.is_open(self.doubt_key(request), clock::monotonic())
     }
 
-    /// Whether a doubt may have kept a fallback from this request.
+    /// Whether a recent doubt may have prevented a fallback for this request.
     pub(crate) fn was_in_doubt(&self, request: &FetchRequest) -> bool {
         is_recent(self.doubts.find(self.doubt_key(request)).raised, clock::monotonic())
     }

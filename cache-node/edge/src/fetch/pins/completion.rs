@@ -21,10 +21,11 @@ impl Fetcher {
         fetched: Result<Fetched>,
     ) -> Result<Fetched> {
         let Ok(Fetched::Object(mut object)) = fetched else { return fetched };
-        // Content with a digest is pinned in place, and tags behind redirects cannot be compared.
-        let is_copied = !request.site.origin_authorizes()
+        // A pin has no second copy of content with a digest. The entity-tags of content behind a
+        // redirect cannot be compared.
+        let has_separate_copy = !request.site.origin_authorizes()
             || (request.policy.digest.is_none() && object.head.key == request.key);
-        if !is_copied
+        if !has_separate_copy
             || request.method != Method::GET
             || object.head.header("content-encoding").is_some()
             || self.inner.find_pinned(request).is_none()
@@ -33,7 +34,7 @@ impl Fetcher {
         }
         let lacks_bytes = matches!(object.body, BodySource::Streams(_))
             || self.inner.store.holding(&object.head.key).is_some_and(|(_, held)| held.is_some());
-        // An origin that hangs would delay each missing part.
+        // Read the whole body from the pin, since an origin that hangs would delay each missing part.
         if lacks_bytes
             && object.lookup == Lookup::Hit
             && let Some(pinned) = self.read_same_version(request, &object.head).await

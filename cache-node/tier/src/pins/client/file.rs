@@ -2,7 +2,7 @@
 //! serves pins when it starts without a tier, and pins outlive their index.
 //!
 //! Invariant: a mirror with pins follows a new or recovered index only after
-//! [`Directory::finish_restore`]. Until then it stays as it is, and the node releases nothing.
+//! [`Directory::finish_restore`]. Until then the mirror does not change, and the node releases nothing.
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -14,17 +14,17 @@ use shoal_proto::wire::v1::{self, PinHistory, PinInheritance, PinsVersion, Saved
 
 use crate::directory::Directory;
 use crate::membership::Member;
-use crate::pins::history;
+use crate::pins::identify_index;
 use crate::pins::mirror::PinMirror;
 use crate::pins::saved::{decode_file, encode_file};
 use crate::{clock, files, tasks};
 
 /// The file in the data directory.
-pub(in crate::directory) const FILE: &str = "pins";
+pub(crate) const FILE: &str = "pins";
 
 /// The file of the mirror.
 #[derive(Debug, Default)]
-pub(in crate::directory) struct PinsFile {
+pub(super) struct PinsFile {
     /// `None` if the node has no data directory.
     path: Option<PathBuf>,
     /// The current fields, without records and pages.
@@ -35,7 +35,7 @@ pub(in crate::directory) struct PinsFile {
 
 impl PinsFile {
     /// Reads the file. If it is missing or invalid, the mirror is empty until a super-node answers.
-    pub(in crate::directory) fn open(path: Option<PathBuf>) -> (PinMirror, Self) {
+    pub(super) fn open(path: Option<PathBuf>) -> (PinMirror, Self) {
         let read = path.as_ref().and_then(|path| {
             let file = std::fs::read(path);
             let is_missing = file.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound);
@@ -82,7 +82,7 @@ impl Directory {
     }
 
     /// The caching nodes of the view; before the first view, those of the file.
-    pub(in crate::directory) fn list_known_nodes(&self) -> Vec<Member> {
+    pub(super) fn list_known_nodes(&self) -> Vec<Member> {
         let members = self.view().members;
         if !members.is_empty() {
             return members.iter().filter(|member| member.caches()).cloned().collect();
@@ -103,9 +103,10 @@ impl Directory {
         *version
     }
 
-    /// The pins that this node had from an index that was lost or recovered, if any.
+    /// The version of the mirror that this node brought from an earlier index, and whether the
+    /// current index has received it; `None` if the node has known only one index.
     pub fn find_restore_state(&self) -> Option<PinInheritance> {
-        let followed = self.config.followed.get().map(history)?;
+        let followed = self.followed_tier().map(identify_index)?;
         let (known, inherited) = {
             let fields = self.pins.file.fields.lock();
             (fields.history?, fields.inherited)
@@ -121,29 +122,27 @@ impl Directory {
     pub async fn finish_restore(&self) {
         let mut cursor = self.pins.cursor.lock().await;
         *cursor = (0, 0);
-        // Purges of the new index have preceded the restored pins, and cover them nevertheless.
-        self.pins.purged.lock().values_mut().for_each(|position| *position = u64::MAX);
-        self.adopt_followed_history();
+        // A purge of the new index covers the restored pins, although they entered its log later.
+        self.pins.unreported_purges.lock().values_mut().for_each(|position| *position = u64::MAX);
+        self.record_followed_index();
     }
 
-    /// Checks that the mirror may follow an index that has reported its history.
-    pub(in crate::directory) fn enter_history(
-        &self,
-        reported: Option<PinHistory>,
-    ) -> Result<(), RpcError> {
-        let followed = self.config.followed.get().map(history);
+    /// Lets the mirror take pins from the index with the `reported` identity. Fails if this node
+    /// follows another index, or must restore its pins first.
+    pub(super) fn follow_index(&self, reported: Option<PinHistory>) -> Result<(), RpcError> {
+        let followed = self.followed_tier().map(identify_index);
         if followed.is_some() && reported.is_some_and(|it| Some(it) != followed) {
             return Err(RpcError::retry("this node has not joined the super-nodes yet"));
         }
         if self.is_restoring_pins() {
             return Err(RpcError::retry("the pins are being restored to new super-nodes"));
         }
-        self.adopt_followed_history();
+        self.record_followed_index();
         Ok(())
     }
 
-    fn adopt_followed_history(&self) {
-        let followed = self.config.followed.get().map(history);
+    fn record_followed_index(&self) {
+        let followed = self.followed_tier().map(identify_index);
         let mut fields = self.pins.file.fields.lock();
         if followed.is_some() && fields.history != followed {
             fields.inherited = fields.history.and(fields.version);

@@ -13,21 +13,20 @@ use shoal_proto::wire::{WireError, v1};
 use shoal_proto::{ObjectKey, RpcError};
 use tokio::sync::OwnedMutexGuard;
 
-use super::SuperNode;
-use super::environment::SuperNodeEnv;
-use super::index::Index;
 use crate::fences::{FenceRule, Matcher};
 use crate::ms;
 use crate::pins::decode_page;
+use crate::pins::purge_table::PinPurgeTable;
 use crate::pins::records::PinRefusal;
-use crate::pins::targets::PinTargets;
+use crate::supernode::SuperNode;
+use crate::supernode::index::Index;
 
-/// Most heads that were missing earlier, and are searched again in one update of the targets.
+/// Most heads that were missing earlier, and are searched again in one update of the purge table.
 const HEAD_RETRIES_MAX: usize = 1_024;
 
 impl SuperNode {
     /// Changes a pin, and returns the reason if the index refuses.
-    pub(super) async fn change_pin(
+    pub(crate) async fn change_pin(
         &self,
         change: v1::ChangePin,
     ) -> Result<v1::ChangePinReply, RpcError> {
@@ -46,7 +45,7 @@ impl SuperNode {
     }
 
     /// Lists changed records, linearizably.
-    pub(super) async fn list_pins(
+    pub(crate) async fn list_pins(
         &self,
         request: v1::ListPinsRequest,
     ) -> Result<v1::ListPinsReply, RpcError> {
@@ -60,12 +59,12 @@ impl SuperNode {
             Vec::new()
         };
         let fingerprint = pins.fingerprint();
-        let history = self.tier_id().map(crate::pins::history);
+        let history = self.raft.tier().map(crate::pins::identify_index);
         Ok(v1::ListPinsReply { records, has_more, fingerprint, serials, history })
     }
 
     /// Marks the pins that the applied fence at `position` covers, and returns their serials.
-    pub(super) async fn mark_pins(
+    pub(crate) async fn mark_pins(
         &self,
         fenced: &FenceRule,
         position: u64,
@@ -73,10 +72,10 @@ impl SuperNode {
         if fenced.soft || !self.index.has_used_pins() {
             return Ok(Vec::new());
         }
-        let targets = self.lock_pin_targets().await?;
+        let table = self.lock_purge_table().await?;
         let records = self.index.pins();
-        let mut covered = targets.find(&records, &fenced.matcher);
-        drop(targets);
+        let mut covered = table.find(&records, &fenced.matcher);
+        drop(table);
         covered.retain(|record| record.began_position < position);
         let marks = covered.iter().filter(|record| !record.is_purged).map(|record| {
             let change = Some(v1::change_pin::Change::Purged(v1::PinMark {}));
@@ -87,39 +86,39 @@ impl SuperNode {
         Ok(covered.iter().map(|record| record.serial).collect())
     }
 
-    /// Removes from `keys` those of unpurged pins. Their heads stay in the index, also without
+    /// Removes the keys of unpurged pins from `keys`. Their heads stay in the index, also without
     /// holders, because they have the labels that purges match.
-    pub(super) async fn exclude_pinned(&self, keys: &mut Vec<ObjectKey>) -> Result<(), RpcError> {
+    pub(crate) async fn exclude_pinned(&self, keys: &mut Vec<ObjectKey>) -> Result<(), RpcError> {
         if !keys.is_empty() && self.index.has_used_pins() {
-            let targets = self.lock_pin_targets().await?;
+            let table = self.lock_purge_table().await?;
             let records = self.index.pins();
             keys.retain(|key| {
-                targets.find(&records, &Matcher::Key(*key)).iter().all(|pin| pin.is_purged)
+                table.find(&records, &Matcher::Key(*key)).iter().all(|pin| pin.is_purged)
             });
         }
         Ok(())
     }
 
-    /// Updates the targets ahead of the next purge, and searches again for missing heads.
-    pub(super) async fn prepare_pin_targets(&self) -> Result<(), RpcError> {
-        let targets = self.lock_pin_targets().await?;
-        if targets.has_unlabelled() {
-            self.read(move |index| update_targets(index, targets)).await?;
+    /// Updates the purge table ahead of the next purge, and searches again for missing heads.
+    pub(crate) async fn prepare_pin_purge_table(&self) -> Result<(), RpcError> {
+        let table = self.lock_purge_table().await?;
+        if table.has_unlabelled() {
+            self.read(move |index| update_purge_table(index, table)).await?;
         }
         Ok(())
     }
 
-    /// Returns the targets of all pins that the index has now.
-    async fn lock_pin_targets(&self) -> Result<OwnedMutexGuard<PinTargets>, RpcError> {
-        let targets = Arc::clone(&self.pin_targets).lock_owned().await;
-        if targets.fingerprint == self.index.pins().fingerprint() {
-            return Ok(targets);
+    /// Locks the purge table, and adds the pins that it lacks.
+    async fn lock_purge_table(&self) -> Result<OwnedMutexGuard<PinPurgeTable>, RpcError> {
+        let table = Arc::clone(&self.pin_purge_table).lock_owned().await;
+        if table.fingerprint == self.index.pins().fingerprint() {
+            return Ok(table);
         }
-        self.read(move |index| update_targets(index, targets)).await
+        self.read(move |index| update_purge_table(index, table)).await
     }
 
     /// Reads pages, linearizably.
-    pub(super) async fn read_pin_pages(
+    pub(crate) async fn read_pin_pages(
         &self,
         mut pages: Vec<v1::PinPage>,
     ) -> Result<v1::ReadPinPagesReply, RpcError> {
@@ -139,30 +138,30 @@ impl SuperNode {
     }
 }
 
-/// Adds the pages and heads that the targets lack. Blocks.
-fn update_targets(
+/// Adds the pages and heads that the table lacks. Blocks.
+fn update_purge_table(
     index: &Index,
-    mut targets: OwnedMutexGuard<PinTargets>,
-) -> Result<OwnedMutexGuard<PinTargets>, RpcError> {
+    mut table: OwnedMutexGuard<PinPurgeTable>,
+) -> Result<OwnedMutexGuard<PinPurgeTable>, RpcError> {
     let records = index.pins();
-    targets.retain(&records);
-    let mut objects = targets.take_unlabelled(HEAD_RETRIES_MAX);
-    let mut add_labels = |targets: &mut PinTargets, new| {
+    table.retain(&records);
+    let mut objects = table.take_unlabelled(HEAD_RETRIES_MAX);
+    let mut add_labels = |table: &mut PinPurgeTable, new| {
         objects.extend(new);
         for object in objects.drain(..) {
             // An unreadable head is searched again, like a missing one.
-            targets.add_labels(object, index.read_pinned_head(&object.key).ok().flatten());
+            table.add_labels(object, index.read_pinned_head(&object.key).ok().flatten());
         }
     };
-    add_labels(&mut targets, Vec::new());
+    add_labels(&mut table, Vec::new());
     for record in records.iter() {
-        for number in targets.count_pages(record.serial)..record.pages {
+        for number in table.count_pages(record.serial)..record.pages {
             let page = index.read_pin_page(record.serial, number).map_err(RpcError::bug)?;
             let keys: Vec<_> = decode_page(&page)?.iter().map(|pinned| pinned.key).collect();
-            let new = targets.add_page(record.serial, &keys);
-            add_labels(&mut targets, new);
+            let new = table.add_page(record.serial, &keys);
+            add_labels(&mut table, new);
         }
     }
-    targets.fingerprint = records.fingerprint();
-    Ok(targets)
+    table.fingerprint = records.fingerprint();
+    Ok(table)
 }
