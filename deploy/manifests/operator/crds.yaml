@@ -4554,7 +4554,7 @@ spec:
                   concurrent_requests:
                     description: >-
                       Requests at a time. A request counts until its body has been read; an event
-                      stream (`text/event-stream`) counts only until its head.
+                      stream (`text/event-stream`) counts only until its headers arrive.
                     minimum: 0.0
                     nullable: true
                     type: integer
@@ -4564,7 +4564,7 @@ spec:
                     nullable: true
                     x-kubernetes-int-or-string: true
                   node_requests:
-                    description: "Requests of each node that wait for a response head. Streams and downloads do not count once they have begun. It applies to every site; further requests wait up to `first_byte_timeout_ms`. Default: 512."
+                    description: "Requests of each node that wait for response headers. Streams and downloads do not count once they have begun. It applies to every site; further requests wait up to `first_byte_timeout_ms`. Default: 512."
                     minimum: 0.0
                     nullable: true
                     type: integer
@@ -4853,7 +4853,7 @@ spec:
                 nullable: true
                 type: object
               firstByteTimeoutMs:
-                description: "Timeout for the origin's response head. Default: 60000."
+                description: "Timeout for the origin's response headers. Default: 60000."
                 maximum: 600000.0
                 minimum: 1.0
                 nullable: true
@@ -5141,7 +5141,7 @@ spec:
                         concurrent_requests:
                           description: >-
                             Requests at a time. A request counts until its body has been read; an event
-                            stream (`text/event-stream`) counts only until its head.
+                            stream (`text/event-stream`) counts only until its headers arrive.
                           minimum: 0.0
                           nullable: true
                           type: integer
@@ -5151,7 +5151,7 @@ spec:
                           nullable: true
                           x-kubernetes-int-or-string: true
                         node_requests:
-                          description: "Requests of each node that wait for a response head. Streams and downloads do not count once they have begun. It applies to every site; further requests wait up to `first_byte_timeout_ms`. Default: 512."
+                          description: "Requests of each node that wait for response headers. Streams and downloads do not count once they have begun. It applies to every site; further requests wait up to `first_byte_timeout_ms`. Default: 512."
                           minimum: 0.0
                           nullable: true
                           type: integer
@@ -5758,7 +5758,7 @@ spec:
                 type: object
               serveWhenCutOff:
                 description: >-
-                  Serve fresh responses without validation even on a node that is cut off, and
+                  Serve fresh responses without revalidation even on a node that is cut off, and
                   may have missed a purge.
                 nullable: true
                 type: boolean

@@ -24,7 +24,7 @@ const PAUSE_S_DEFAULT: u64 = 30;
 #[serde(default, deny_unknown_fields)]
 pub struct BudgetConfig {
     /// Requests at a time. A request counts until its body has been read; an event stream
-    /// (`text/event-stream`) counts only until its head.
+    /// (`text/event-stream`) counts only until its headers arrive.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub concurrent_requests: Option<u64>,
     /// Requests per second, without a unit. An idle node may send a burst of one request plus a
@@ -43,7 +43,7 @@ pub struct BudgetConfig {
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "amounts::seconds")]
     #[schemars(extend("default" = PAUSE_S_DEFAULT))]
     pub max_pause_s: Option<u64>,
-    /// Requests of each node that wait for a response head. Streams and downloads do not count once
+    /// Requests of each node that wait for response headers. Streams and downloads do not count once
     /// they have begun. It applies to every site; further requests wait up to
     /// `first_byte_timeout_ms`.
     #[serde(skip_serializing_if = "Option::is_none")]

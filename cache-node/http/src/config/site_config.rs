@@ -90,7 +90,7 @@ pub struct SiteConfig {
     #[serde(default = "number::<3_000>", deserialize_with = "amounts::millis")]
     #[schemars(range(min = 1, max = 600_000))]
     pub connect_timeout_ms: u64,
-    /// Timeout for the origin's response head.
+    /// Timeout for the origin's response headers.
     #[serde(default = "number::<60_000>", deserialize_with = "amounts::millis")]
     #[schemars(range(min = 1, max = 600_000))]
     pub first_byte_timeout_ms: u64,
@@ -244,7 +244,7 @@ pub struct SiteConfig {
     #[serde(default, skip_serializing_if = "origins::is_default")]
     #[schemars(extend("default" = false, "x-manual" = "content.md#seeing-what-is-cached"))]
     pub record_names: bool,
-    /// Serve fresh responses without validation even on a node that is cut off, and may have missed
+    /// Serve fresh responses without revalidation even on a node that is cut off, and may have missed
     /// a purge.
     #[serde(default, skip_serializing_if = "origins::is_default")]
     #[schemars(extend("default" = false, "x-manual" = "caching.md#nodes-that-are-cut-off"))]

@@ -85,7 +85,7 @@ pub(super) struct UpArgs {
     /// With --auto: how long a voter may be unreachable before it is replaced, such as 15s
     #[arg(long, value_name = "DURATION")]
     replace_after: Option<String>,
-    /// How long to wait for the origin's response head, such as 5s
+    /// How long to wait for the origin's response headers, such as 5s
     #[arg(long, value_name = "DURATION", value_parser = parse_timeout)]
     first_byte_timeout: Option<Duration>,
     /// An additional host to serve, besides loopback and the origin's host; can be repeated
