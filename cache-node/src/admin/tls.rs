@@ -3,9 +3,9 @@
 //! If a client uses plain HTTP with a listener that has a certificate, its request is refused
 //! unread: any token in it was sent in the clear, and is not accepted.
 //!
-//! Clients call members by addresses that no certificate contains. A CA that the client configures
-//! is taken to be the cluster's own, so a certificate with the member name is accepted as well as
-//! one with the host name.
+//! Clients call members by addresses that no certificate contains. If the client configures a CA, it
+//! assumes that this is the cluster's CA. It then accepts a certificate with the name that all
+//! members share, as well as one with the host name.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -70,17 +70,17 @@ pub enum Trust {
     #[default]
     System,
     /// Those of the CA in this PEM file, which is read per connection, so that it can be replaced.
-    Authority(PathBuf),
+    CaFile(PathBuf),
 }
 
 impl Trust {
     /// Opens a TLS connection to `address`, a `host:port`.
     pub(super) async fn connect(&self, address: &str) -> Result<Stream, AdminClientError> {
-        let (authority, member_name) = match self {
+        let (ca_file, member_name) = match self {
             Self::System => (None, None),
-            Self::Authority(path) => (Some(path.as_path()), Some(MEMBER_NAME)),
+            Self::CaFile(path) => (Some(path.as_path()), Some(MEMBER_NAME)),
         };
-        let config = client_tls(authority).map_err(AdminClientError::Authority)?;
+        let config = client_tls(ca_file).map_err(AdminClientError::Authority)?;
         let connector = TlsConnector::from(Arc::new(config));
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         let host = host.trim_start_matches('[').trim_end_matches(']');
@@ -107,12 +107,12 @@ impl Trust {
 ///
 /// # Errors
 /// When the file cannot be used.
-pub(crate) fn client_tls(authority: Option<&Path>) -> Result<ClientConfig, String> {
+pub(crate) fn client_tls(ca_file: Option<&Path>) -> Result<ClientConfig, String> {
     let builder = ClientConfig::builder_with_provider(shoal_base::tls::provider())
         .with_safe_default_protocol_versions()
         .map_err(|error| error.to_string())?;
     let mut roots = RootCertStore::empty();
-    if let Some(path) = authority {
+    if let Some(path) = ca_file {
         let certificates = SecretFile::read(path).and_then(|file| file.certificates());
         for certificate in certificates.map_err(|error| error.to_string())? {
             let path = path.display();

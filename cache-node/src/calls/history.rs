@@ -1,4 +1,4 @@
-//! The control calls that read and verify the history, and the events of sites.
+//! The control calls that read and verify the history, and the history events for changes of sites.
 
 use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use futures::future::join_all;
@@ -111,10 +111,13 @@ fn describe_entry(history: &HistoryWriter, entry: v1::HistoryEntry) -> ListedCha
 }
 
 /// PURE. Compares the voters' histories.
-fn compare_voter_histories(reply: &v1::VerifyHistoryReply, expects: bool) -> HistoryVerdict {
+fn compare_voter_histories(
+    reply: &v1::VerifyHistoryReply,
+    has_expected_hash: bool,
+) -> HistoryVerdict {
     let checks: Vec<_> = reply.voters.iter().filter_map(|voter| voter.check.as_ref()).collect();
-    let is_common = |check: &v1::HistoryCheck| {
-        // A voter that has applied more entries may have dropped more.
+    let agrees_with_majority = |check: &v1::HistoryCheck| {
+        // The history is bounded, so a voter with more new entries may have deleted more old ones.
         let equal = checks.iter().filter(|other| {
             other.hash == check.hash
                 && (other.last_number != check.last_number
@@ -128,14 +131,16 @@ fn compare_voter_histories(reply: &v1::VerifyHistoryReply, expects: bool) -> His
             Some(v1::HistoryCheck { broken_number: Some(number), .. }) => {
                 ("broken", format!("entry {number} does not match the chain"))
             }
-            Some(check) => (if is_common(check) { "same" } else { "different" }, String::new()),
+            Some(check) => {
+                (if agrees_with_majority(check) { "same" } else { "different" }, String::new())
+            }
         };
         let hash = voter.check.as_ref().map(|it| HEXLOWER.encode(&it.hash)).unwrap_or_default();
         VoterVerdict { name: voter.name.clone(), verdict: verdict.to_owned(), hash, failure }
     };
     let mut voters: Vec<_> = reply.voters.iter().map(judge).collect();
     voters.sort_by(|left, right| left.name.cmp(&right.name));
-    let has_expected = expects.then_some(reply.has_expected);
+    let has_expected = has_expected_hash.then_some(reply.has_expected);
     let intact = voters.iter().all(|voter| voter.verdict == "same") && has_expected != Some(false);
     HistoryVerdict { intact, number: reply.number, has_expected, voters }
 }
@@ -143,12 +148,12 @@ fn compare_voter_histories(reply: &v1::VerifyHistoryReply, expects: bool) -> His
 /// The events of a running change of sites.
 pub(crate) struct PendingSiteEvents<'a> {
     change: &'a v1::ChangeSites,
-    /// Those of `change.put` come first.
+    /// One per changed site, followed by one per deleted site.
     events: Vec<PendingEvent<'a>>,
 }
 
 impl<'a> PendingSiteEvents<'a> {
-    /// Saves the events of a change of the sites `before`.
+    /// Saves one event per site before the change is made. `before` has the current sites.
     pub(crate) async fn begin(
         history: &'a HistoryWriter,
         caller: &str,

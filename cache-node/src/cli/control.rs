@@ -50,7 +50,7 @@ impl AdminArgs {
         };
         let read = SecretFile::read(ca).and_then(|file| file.certificates());
         read.map_err(|error| CliError::usage(format!("--admin-ca (or SHOAL_ADMIN_CA): {error}")))?;
-        Ok((parse_admin_address(&self.admin)?, Trust::Authority(ca.clone())))
+        Ok((parse_admin_address(&self.admin)?, Trust::CaFile(ca.clone())))
     }
 }
 

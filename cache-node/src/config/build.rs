@@ -346,7 +346,7 @@ impl SettingsReader<'_> {
             tls: self.served_tls(["admin.tls.cert", "admin.tls.key"], |cert, key| {
                 ServedTls::load_for(cert, key, &[HTTP1])
             }),
-            trust: trusted.map(Trust::Authority).unwrap_or_default(),
+            trust: trusted.map(Trust::CaFile).unwrap_or_default(),
         }
     }
 

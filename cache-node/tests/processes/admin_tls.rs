@@ -78,8 +78,8 @@ fn commands_and_members_speak_https_to_admin_listeners() {
     caller.assert_refused("http://", "node-0", "write https://");
     caller.assert_refused("https://", "super-0", "write http://");
     let url = cluster.admin_url("node-0").replace("http://", "https://");
-    let stranger = run(&mut shoal(&["status", "--admin", &url]));
-    assert!(stranger.errors.contains("--admin-ca"), "{}", stranger.errors);
+    let without_ca = run(&mut shoal(&["status", "--admin", &url]));
+    assert!(without_ca.errors.contains("--admin-ca"), "{}", without_ca.errors);
     let missing = run(&mut shoal(&["status", "--admin", &url, "--admin-ca", "/none"]));
     assert_eq!(missing.code, Some(64), "{}", missing.errors);
 }
@@ -93,10 +93,10 @@ fn a_new_certificate_is_served_without_a_restart() {
     // The certificates are self-signed, so each is its own CA.
     let names = ["member.shoal.internal".to_owned()];
     let issue = || rcgen::generate_simple_self_signed(names.clone()).unwrap();
-    let authorities = ["old.pem", "new.pem"].map(|name| folder.path().join(name));
-    let use_new = |authority: &Path| {
+    let cas = ["old.pem", "new.pem"].map(|name| folder.path().join(name));
+    let install_certificate = |ca: &Path| {
         let made = issue();
-        fs::write(authority, made.cert.pem()).unwrap();
+        fs::write(ca, made.cert.pem()).unwrap();
         fs::write(folder.path().join("cert.pem"), made.cert.pem()).unwrap();
         fs::write(folder.path().join("key.pem"), made.signing_key.serialize_pem()).unwrap();
     };
@@ -104,11 +104,11 @@ fn a_new_certificate_is_served_without_a_restart() {
         AdminCaller { cluster: &cluster, ca }.run_command("https://", "node-0", &["status"]).code
             == Some(0)
     };
-    use_new(&authorities[0]);
+    install_certificate(&cas[0]);
     let node = restart_with_tls(&cluster, "node-0", folder.path());
-    until("the listener answers", DEADLINE, || is_accepted(&authorities[0]).then_some(()));
-    use_new(&authorities[1]);
+    until("the listener answers", DEADLINE, || is_accepted(&cas[0]).then_some(()));
+    install_certificate(&cas[1]);
     send_sighup(node.pid());
-    until("the new certificate is served", DEADLINE, || is_accepted(&authorities[1]).then_some(()));
-    assert!(!is_accepted(&authorities[0]), "the old certificate is still served");
+    until("the new certificate is served", DEADLINE, || is_accepted(&cas[1]).then_some(()));
+    assert!(!is_accepted(&cas[0]), "the old certificate is still served");
 }

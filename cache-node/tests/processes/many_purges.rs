@@ -1,4 +1,4 @@
-//! Tests a node that has missed more purges than the index's replicas compare.
+//! Tests a node that has missed so many purges that the index must read them from its archive.
 
 use std::time::Duration;
 

@@ -140,7 +140,7 @@ async fn purges_and_uploads_reach_admin_listeners_by_https() {
     let folder = tempfile::tempdir().unwrap();
     let secure = TlsNodeFixture::start(folder.path()).await;
     let ca = secure.tier.join("ca/ca.pem");
-    let trust = Trust::Authority(ca.clone());
+    let trust = Trust::CaFile(ca.clone());
     let ready = || client::get((&secure.admin, &trust), "/readyz", Duration::from_secs(5));
     while !ready().await.is_ok_and(|(status, _)| status == 200) {
         tokio::time::sleep(Duration::from_millis(50)).await;

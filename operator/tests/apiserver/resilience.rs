@@ -10,7 +10,7 @@ use shoal_operator::crd::{CacheCluster, CachePool};
 use crate::operator::{Operator, OperatorEnv};
 use crate::plane::{ControlPlane, eventually, namespace, operators_token};
 
-async fn degraded<K>(client: &Client, space: &str, name: &str) -> Value
+async fn wait_until_degraded<K>(client: &Client, space: &str, name: &str) -> Value
 where
     K: kube::Resource<DynamicType = (), Scope = k8s_openapi::NamespaceResourceScope>
         + Clone
@@ -61,9 +61,9 @@ async fn operator_waits_for_crds_and_skips_unparsable_objects() {
             "type": "object", "x-kubernetes-preserve-unknown-fields": true,
         }},
     }]}});
-    let definitions: Api<CustomResourceDefinition> = Api::all(client.clone());
-    let by = PatchParams::default();
-    definitions.patch("cachepools.shoal.dev", &by, &Patch::Merge(open)).await.unwrap();
+    let crds: Api<CustomResourceDefinition> = Api::all(client.clone());
+    let params = PatchParams::default();
+    crds.patch("cachepools.shoal.dev", &params, &Patch::Merge(open)).await.unwrap();
     let resource = kube::api::ApiResource::erase::<CachePool>(&());
     let pools: Api<DynamicObject> = Api::namespaced_with(client.clone(), "alone", &resource);
     let bad: DynamicObject = serde_json::from_value(json!({
@@ -77,7 +77,7 @@ async fn operator_waits_for_crds_and_skips_unparsable_objects() {
     .await;
     let pools: Api<CachePool> = Api::namespaced(client.clone(), "alone");
     pools.create(&PostParams::default(), &pool("good")).await.unwrap();
-    let reported = degraded::<CachePool>(&client, "alone", "good").await;
+    let reported = wait_until_degraded::<CachePool>(&client, "alone", "good").await;
     assert_eq!(reported["reason"], "ClusterMissing", "{reported}");
     assert!(operator.metric("shoal_operator_unreadable_objects_total") >= 1.0);
 }
@@ -142,7 +142,7 @@ async fn missing_permissions_are_reported() {
     }))
     .unwrap();
     clusters.create(&PostParams::default(), &cluster).await.unwrap();
-    let reported = degraded::<CacheCluster>(&client, "few", "demo").await;
+    let reported = wait_until_degraded::<CacheCluster>(&client, "few", "demo").await;
     assert_eq!(reported["reason"], "Forbidden", "{reported}");
     let message = reported["message"].as_str().unwrap();
     assert!(message.contains("secrets") && message.contains("chart"), "{message}");

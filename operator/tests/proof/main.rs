@@ -124,7 +124,7 @@ fn no_request_fails() {
     }
     let mut load = BackgroundLoad::start(&kube);
     let is_selected = |step: &&ProofStep| kube.settings.wants(step.name);
-    let by_name = [&CONTROL, &FAULT].into_iter().filter(|step| kube.settings.names(step.name));
+    let by_name = [&CONTROL, &FAULT].into_iter().filter(|step| kube.settings.is_named(step.name));
     for step in STEPS.iter().filter(is_selected).chain(by_name) {
         let before = load.totals();
         let origin_before = origin_bytes_sent(&kube);

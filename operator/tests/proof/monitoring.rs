@@ -28,7 +28,7 @@ impl Drop for Prometheus {
 
 /// Every member of the cluster and every operator is scraped, and up.
 pub(crate) fn scrape(kube: &Kube) -> StepOutcome {
-    if kube.settings.definitions.is_none() {
+    if kube.settings.prometheus_crds.is_none() {
         return Ok("skipped: pods of this cluster may be out of reach from here".to_owned());
     }
     let mut jobs = Vec::new();

@@ -71,7 +71,7 @@ impl ProofReport {
         let document = document.unwrap_or_else(|| {
             json!({
                 "versions": settings.versions, "rate_per_s": settings.rate,
-                "rung": settings.rung, "steps": [],
+                "rung": settings.cluster_kind, "steps": [],
             })
         });
         Self { file, document }

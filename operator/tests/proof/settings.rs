@@ -22,13 +22,13 @@ pub(crate) struct ProofSettings {
     /// The folder for logs and results.
     pub(crate) out: PathBuf,
     /// Where the pods run, for the report.
-    pub(crate) rung: String,
+    pub(crate) cluster_kind: String,
     /// The folder with one subfolder per machine, which holds that machine's `/run`; `None` if the
     /// machines are not accessible.
     pub(crate) machines: Option<PathBuf>,
     /// The folder with the Prometheus operator's CRDs, for a cluster without them; `None` if the
     /// test must not install CRDs.
-    pub(crate) definitions: Option<PathBuf>,
+    pub(crate) prometheus_crds: Option<PathBuf>,
 }
 
 fn folder(name: &str) -> Option<PathBuf> {
@@ -61,19 +61,19 @@ impl ProofSettings {
             nginx: variable("E2E_NGINX", "nginx:1.29"),
             rate: variable("E2E_RATE", "60"),
             out,
-            rung: variable("E2E_RUNG", "the cluster that KUBECONFIG names"),
+            cluster_kind: variable("E2E_RUNG", "the cluster that KUBECONFIG names"),
             machines: folder("E2E_MACHINES"),
-            definitions: folder("E2E_DEFINITIONS"),
+            prometheus_crds: folder("E2E_DEFINITIONS"),
         }
     }
 
     /// Whether a step is selected.
     pub(crate) fn wants(&self, step: &str) -> bool {
-        self.steps.is_empty() || self.names(step)
+        self.steps.is_empty() || self.is_named(step)
     }
 
     /// Whether a step is selected explicitly by name.
-    pub(crate) fn names(&self, step: &str) -> bool {
+    pub(crate) fn is_named(&self, step: &str) -> bool {
         self.steps.iter().any(|part| step.contains(part.as_str()))
     }
 

@@ -63,7 +63,7 @@ pub(crate) fn cluster(kube: &Kube, chart: &str, version: &str) -> Result<(), Str
 pub(crate) fn install(kube: &Kube) -> Result<(f64, String), String> {
     let space = objects::namespace;
     kube.apply(&[space(NAMESPACE), space(OPERATOR)])?;
-    if let Some(definitions) = &kube.settings.definitions {
+    if let Some(definitions) = &kube.settings.prometheus_crds {
         // With these CRDs, the chart creates its Prometheus objects.
         let definitions = definitions.display().to_string();
         kube.kubectl(&["apply", "--server-side", "-f", &definitions])?;

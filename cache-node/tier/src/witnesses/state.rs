@@ -1,8 +1,8 @@
 //! PURE. What one node knows about purges, and the votes that it has given and received. Times are
 //! its monotonic milliseconds.
 //!
-//! Invariants: a node that knows a list of witnesses also knows all fences before that list. A vote
-//! lasts longer for its giver than for its receiver.
+//! Invariants: a node that knows a list of witnesses also knows all fences before that list. A
+//! witness stays bound by its vote for longer than the receiver relies on it.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,8 @@ use shoal_proto::wire::v1::{self, Confirmation, KnownPurges, WitnessList};
 use super::WITNESSES_MAX;
 use crate::fences::{FenceRule, Fences, encode_fence, take_page};
 
-/// A vote binds its giver for this fraction of a lease longer, since clocks run at different rates.
+/// A witness stays bound by its vote for a lease plus this fraction, since clocks run at different
+/// rates.
 const SLACK_DIVISOR: u64 = 12;
 
 /// The fences and witnesses that a node knows, and its votes.
@@ -28,7 +29,7 @@ pub(crate) struct WitnessState {
     dropped_upto: u64,
     position: u64,
     list: WitnessList,
-    /// False if an earlier process may have confirmed more than this one knows.
+    /// False if an earlier process may have confirmed purges that this one does not know.
     may_vote: bool,
     /// When the last vote of this node expires.
     promised_until_ms: u64,
@@ -91,7 +92,8 @@ impl WitnessState {
         for fence in fences {
             match fence.matcher.as_ref().map(FenceRule::try_from) {
                 Some(Ok(rule)) => self.fences.add(fence.position, rule),
-                // It would cost a peer its whole cache, when the origin can least afford that.
+                // A fence without a valid matcher covers everything. Do not pass it on: a peer would
+                // drop its whole cache during the outage.
                 _ => self.complete_after = self.complete_after.max(fence.position),
             }
         }

@@ -280,7 +280,7 @@ fn needs_origin(flag: &str) -> String {
 impl EdgeArgs {
     /// The CAs to trust for admin listeners with `https://`.
     pub fn trust(&self) -> Trust {
-        self.admin_ca.clone().map_or(Trust::System, Trust::Authority)
+        self.admin_ca.clone().map_or(Trust::System, Trust::CaFile)
     }
 
     /// Fills in derived defaults and rejects conflicting flags.

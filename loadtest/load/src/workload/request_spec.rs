@@ -91,7 +91,7 @@ mod tests {
         near(RequestKind::Range, 3000);
         near(RequestKind::SameTag, 1500);
         near(RequestKind::OtherTag, 500);
-        let parts = all.iter().filter_map(|wish| match wish {
+        let parts = all.iter().filter_map(|spec| match spec {
             RequestSpec::Range { first, last } => Some((*first, *last)),
             _ => None,
         });
@@ -108,8 +108,8 @@ mod tests {
     #[test]
     fn zero_and_hundred_percent_give_a_single_kind() {
         assert!(draws(0.0, 0.0, 10).iter().all(|spec| *spec == RequestSpec::Whole));
-        assert!(draws(100.0, 0.0, 10).iter().all(|wish| wish.kind() == RequestKind::Range));
-        assert!(draws(100.0, 0.0, 0).iter().all(|wish| *wish == RequestSpec::Whole));
+        assert!(draws(100.0, 0.0, 10).iter().all(|spec| spec.kind() == RequestKind::Range));
+        assert!(draws(100.0, 0.0, 0).iter().all(|spec| *spec == RequestSpec::Whole));
         assert!(
             draws(100.0, 0.0, 1).iter().all(|w| *w == RequestSpec::Range { first: 0, last: 0 })
         );

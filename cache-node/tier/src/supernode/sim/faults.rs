@@ -16,8 +16,7 @@ use super::planted::PlantedBug;
 use super::world::{FIRST_NODE_ID, SimClock, SimWorld};
 use crate::membership::tier::TierId;
 
-/// The largest deviation of a clock, in parts per million. It is less than the slack of a session
-/// lease allows.
+/// The largest deviation of a clock, in parts per million. A session lease's safety margin covers it.
 const SKEW_PPM: u64 = 20_000;
 /// How long a change of members is repeated, and how long one attempt takes, in milliseconds.
 const CHANGE_MS: u64 = 15_000;
@@ -38,7 +37,7 @@ pub(super) struct FaultState {
     counts: BTreeMap<&'static str, u64>,
     /// A change of members is under way.
     pub(super) changing: bool,
-    /// An accident is under way, which the repair must wait for.
+    /// A [`SimAccident`] is under way. The final repair of all faults must wait for it.
     pub(super) has_accident: bool,
 }
 
@@ -109,14 +108,14 @@ impl SimFaultInjector {
     }
 
     /// Stops a super-node; returns whether it was running.
-    pub(super) fn stop(&self, id: u64, power: bool) -> bool {
+    pub(super) fn stop(&self, id: u64, loses_power: bool) -> bool {
         let Some(node) = self.world.super_node(id) else { return false };
         node.process.kill();
         self.world.set_super(id, None);
         self.world.fills.record_disturbance();
         let mut state = self.state.lock();
         state.down.insert(id);
-        if power && let Some(host) = state.hosts.get(&id) {
+        if loses_power && let Some(host) = state.hosts.get(&id) {
             let lost = host.disks.log.crash();
             host.disks.state.crash(self.world.is_planted(PlantedBug::ApplyTorn));
             self.world.check.lost_power(id);
@@ -255,7 +254,7 @@ impl SimFaultInjector {
         self.state.lock().hosts.keys().copied().chain(caches.iter().map(|cache| cache.id)).collect()
     }
 
-    async fn stop_for(&self, id: u64, power: bool, for_ms: u64) -> bool {
+    async fn stop_for(&self, id: u64, loses_power: bool, for_ms: u64) -> bool {
         if id >= FIRST_NODE_ID {
             let Some(cache) = self.world.cache(id) else { return false };
             if cache.process().is_dead() {
@@ -270,7 +269,7 @@ impl SimFaultInjector {
             }
             return true;
         }
-        if !self.stop(id, power) {
+        if !self.stop(id, loses_power) {
             return false;
         }
         sleep_ms(for_ms).await;
@@ -281,10 +280,12 @@ impl SimFaultInjector {
     async fn pause(&self, id: u64, for_ms: u64) -> bool {
         let cache = self.world.cache(id).map(|cache| cache.process());
         let node = self.world.super_node(id).map(|node| node.process.clone());
-        let Some(life) = cache.or(node).filter(|life| !life.is_paused()) else { return false };
-        life.pause(true);
+        let Some(process) = cache.or(node).filter(|process| !process.is_paused()) else {
+            return false;
+        };
+        process.pause(true);
         sleep_ms(for_ms).await;
-        life.pause(false);
+        process.pause(false);
         true
     }
 
@@ -425,9 +426,11 @@ impl SimFaultInjector {
                 match successor {
                     None => Err(SimRaftError::Other("no voter would be left".to_owned())),
                     // As in production, a leader does not remove itself.
-                    Some(heir) if facts.leader.is_some_and(|leader| !voters.contains(&leader)) => {
-                        raft.transfer(heir).await;
-                        Err(SimRaftError::NotLeader(Some(heir)))
+                    Some(successor)
+                        if facts.leader.is_some_and(|leader| !voters.contains(&leader)) =>
+                    {
+                        raft.transfer(successor).await;
+                        Err(SimRaftError::NotLeader(Some(successor)))
                     }
                     Some(_) => raft.change_voters(voters).await,
                 }

@@ -54,7 +54,7 @@ pub(super) async fn run(testbed: &CompetitorTestbed<'_>) -> Result<CompetitorOut
     }
     tokio::time::sleep(TRACKER_SETTLE_TIME).await;
     let processes = || clients.iter().map(|(_, process)| process);
-    let before = testbed.sent();
+    let before = testbed.count_origin_bytes();
     let used = nodes_usage(processes());
     let clock = Clock::start();
     let downloads = clients.iter().zip(rpcs).map(async |((host, _), mut rpc)| {
@@ -76,7 +76,7 @@ pub(super) async fn run(testbed: &CompetitorTestbed<'_>) -> Result<CompetitorOut
         }
     });
     let mut gets = join_all(downloads).await;
-    let sent_bytes = testbed.sent().saturating_sub(before);
+    let sent_bytes = testbed.count_origin_bytes().saturating_sub(before);
     let used = Some(nodes_usage(processes()).since(used));
     drop(clients);
     testbed.compare_files(&mut gets, hash(&testbed.folder.join(ORIGIN).join(OBJECT))?);

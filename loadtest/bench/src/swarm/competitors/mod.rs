@@ -128,11 +128,11 @@ pub(super) async fn run_all(
 ) -> Result<Vec<CompetitorResults>> {
     let built_in = scenario.against.iter().map(|one| Competitor::BuiltIn(*one));
     let programs = scenario.against_program.iter().map(Competitor::Program);
-    let mut contests = Vec::new();
+    let mut results = Vec::new();
     for competitor in built_in.chain(programs) {
-        contests.push(run(scenario, folder, competitor).await?);
+        results.push(run(scenario, folder, competitor).await?);
     }
-    Ok(contests)
+    Ok(results)
 }
 
 async fn run(
@@ -210,7 +210,7 @@ impl CompetitorTestbed<'_> {
     }
 
     /// Bytes that have left the origin's host, with all headers.
-    fn sent(&self) -> u64 {
+    fn count_origin_bytes(&self) -> u64 {
         self.lab.host_traffic(ORIGIN).0
     }
 
@@ -247,12 +247,16 @@ impl CompetitorTestbed<'_> {
         let address = self.lab.host(ORIGIN)?.address;
         let to = |_: &LabHost| (address, ORIGIN_PORT).into();
         let mut clients = SwarmClients::connect(self.nodes(), to, &expected, limit).await?;
-        let before = self.sent();
+        let before = self.count_origin_bytes();
         clients.begin();
         let mut gets = Vec::new();
         while let Some(get) = clients.gets.recv().await {
             gets.push(get);
         }
-        Ok(CompetitorOutcome { gets, sent_bytes: self.sent().saturating_sub(before), used: None })
+        Ok(CompetitorOutcome {
+            gets,
+            sent_bytes: self.count_origin_bytes().saturating_sub(before),
+            used: None,
+        })
     }
 }

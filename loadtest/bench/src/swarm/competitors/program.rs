@@ -54,12 +54,12 @@ pub(super) async fn run(
         let ready = node.expect("ready", READY_DEADLINE).await;
         ready.map_err(|error| anyhow!("{}: {error}", node.get.node))?;
     }
-    let sent = testbed.sent();
+    let sent = testbed.count_origin_bytes();
     let used = nodes_usage(nodes.iter().map(|node| &node.process));
     let clock = Clock::start();
     let limit = testbed.scenario.limit();
     let mut gets = join_all(nodes.iter_mut().map(|node| node.fetch(clock, limit))).await;
-    let sent_bytes = testbed.sent().saturating_sub(sent);
+    let sent_bytes = testbed.count_origin_bytes().saturating_sub(sent);
     let used = nodes_usage(nodes.iter().map(|node| &node.process)).since(used);
     drop((nodes, service));
     testbed.compare_files(&mut gets, hash(&expected)?);
