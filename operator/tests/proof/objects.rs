@@ -47,6 +47,8 @@ fn restricted(mut pod: Value) -> Value {
     });
     for list in ["containers", "initContainers"] {
         for container in pod[list].as_array_mut().into_iter().flatten() {
+            // Without a request, a busy machine starves the load, which then reports timeouts.
+            container["resources"] = json!({ "requests": { "cpu": "200m" } });
             container["securityContext"] = json!({
                 "allowPrivilegeEscalation": false, "readOnlyRootFilesystem": true,
                 "capabilities": { "drop": ["ALL"] },
@@ -140,11 +142,11 @@ pub(crate) fn load(kube: &Kube, name: &str) -> Value {
     json!({ "apiVersion": "v1", "kind": "Pod", "metadata": meta(name), "spec": restricted(pod) })
 }
 
-/// A load pod that never closes its connections. Most of its responses have no body.
+/// A load pod that never closes its connections.
 pub(crate) fn persistent_load(kube: &Kube, name: &str, rate: u64) -> Value {
     let mut args = vec!["run".to_owned(), format!("--edge=http://{CLUSTER}.{NAMESPACE}.svc")];
     args.extend([format!("--host={HOST}"), format!("--rate={rate}")]);
-    let fixed = ["--duration=15m", "--http2", "--connections=24", "--conditionals=100", "--follow"];
+    let fixed = ["--duration=15m", "--http2", "--connections=24", "--follow"];
     args.extend(fixed.iter().chain(OBJECTS).map(|arg| (*arg).to_owned()));
     let mut pod = load(kube, name);
     pod["spec"]["containers"][0]["args"] = json!(args);
