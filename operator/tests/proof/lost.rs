@@ -7,10 +7,8 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use crate::StepOutcome;
-use crate::disks;
 use crate::kube::{CLUSTER, Kube, POOL, ProofStopwatch, name, serves, sleep_s};
-use crate::machines;
+use crate::{StepOutcome, disks, faults, machines};
 
 /// Seconds after which the operator replaces the members of a lost machine: the minimum allowed.
 pub(crate) const REPLACE_AFTER_S: u64 = 60;
@@ -38,6 +36,17 @@ pub(crate) fn set_replace_after(kube: &Kube, seconds: Option<u64>) -> Result<(),
     kube.patch("cachecluster", CLUSTER, &patch)
 }
 
+/// The machine among `candidates` with the most super-nodes, unless those are the majority. A replaced
+/// super-node stays beside another one, even after a new machine has joined.
+pub(crate) fn choose_victim(kube: &Kube, candidates: &[String]) -> Result<String, String> {
+    let supers = faults::pods(kube, "super");
+    let count =
+        |machine: &String| supers.iter().filter(|pod| pod["spec"]["nodeName"] == **machine).count();
+    let harmless = candidates.iter().filter(|machine| count(machine) * 2 < supers.len());
+    let victim = harmless.max_by_key(|machine| count(machine)).cloned();
+    victim.ok_or_else(|| format!("the tier would survive the loss of none of {candidates:?}"))
+}
+
 /// Kills a machine that has a super-node and a node with a volume.
 pub(crate) fn kill_machine(kube: &Kube) -> StepOutcome {
     if kube.settings.machines.is_none() {
@@ -47,9 +56,9 @@ pub(crate) fn kill_machine(kube: &Kube) -> StepOutcome {
     set_replace_after(kube, Some(REPLACE_AFTER_S))?;
     kube.wait_idle(120.0)?;
     let others = machines::others(kube);
-    let lost = disks_on(kube).into_iter().map(|(_, machine)| machine);
-    let lost = lost.filter(|machine| others.contains(machine)).max();
-    let lost = lost.ok_or("only the load's machine has a node with a volume")?;
+    let with_volumes = disks_on(kube).into_iter().map(|(_, machine)| machine);
+    let candidates: Vec<String> = with_volumes.filter(|machine| others.contains(machine)).collect();
+    let lost = choose_victim(kube, &candidates)?;
     let members = machines::members_on(kube, &lost);
     let noticed_s = destroy(kube, &lost)?;
     Ok(format!("{lost} with {members} members; Kubernetes noticed after {noticed_s:.0} s"))

@@ -32,11 +32,11 @@ const FLOOD_USES: usize = 4;
 
 /// Runs and pins the Deployment, stops the registry, and destroys the Deployment's machine.
 pub(crate) fn lose_sources(kube: &Kube) -> StepOutcome {
-    let machine =
-        if kube.settings.machines.is_some() { machines::others(kube).pop() } else { None };
-    let Some(machine) = machine else {
+    let others = machines::others(kube);
+    if kube.settings.machines.is_none() || others.is_empty() {
         return Ok("skipped: this test does not control the machines".to_owned());
-    };
+    }
+    let machine = lost::choose_victim(kube, &others)?;
     lost::cluster(&["registry", "start"])?;
     let pinned = set_up(kube).and_then(|()| prefetch_and_purge(kube));
     let pinned = pinned.and_then(|()| run_and_pin(kube, &machine));
