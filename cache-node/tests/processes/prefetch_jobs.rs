@@ -19,6 +19,8 @@ const DEADLINE: Duration = Duration::from_secs(60);
 const STOP_DEADLINE: Duration = Duration::from_secs(20);
 const PIECE: [u8; 16_384] = [7; 16_384];
 const PIECES: usize = 6_000;
+/// What the origin sends in a second, and so beyond the end of a response that a split has shortened.
+const IN_FLIGHT_BYTES_MAX: usize = 32 * PIECE.len();
 
 /// What a slow origin has sent.
 #[derive(Default)]
@@ -127,9 +129,11 @@ fn a_cancelled_prefetch_stops_the_downloads_that_no_client_reads() {
     until("the client continues", DEADLINE, || {
         (received.load(Ordering::Relaxed) > wanted).then_some(())
     });
-    // A download that began again would repeat more.
+    let requests = targets.map(|target| origin.requests_for(target)).concat();
+    let splits = requests.iter().filter(|request| request.range.is_some()).count();
+    assert_eq!(requests.len() - splits, 3, "a download began again");
     let repeated_bytes = traffic.lock().unwrap().repeated_bytes;
-    assert!(repeated_bytes < 256 * 1024, "{repeated_bytes} bytes were sent twice");
+    assert!(repeated_bytes <= splits * IN_FLIGHT_BYTES_MAX, "{repeated_bytes} for {splits} splits");
     leaves.store(true, Ordering::Relaxed);
     reader.join().unwrap();
     assert_eq!(run_json(&cluster, "super-0", &["--cancel", id])["cancelled"], true);

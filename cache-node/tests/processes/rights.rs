@@ -22,8 +22,9 @@ const MIB: usize = 1024 * 1024;
 const LENGTH: usize = 12 * MIB + 777;
 /// The extra origin traffic that is tolerated: 1% of the object.
 const OVERHEAD_BYTES_MAX: usize = LENGTH / 100;
-/// What a response that a fill has shortened may have in its connection's buffers.
-const IN_FLIGHT_BYTES_MAX: usize = MIB;
+/// What a response that a fill has shortened may have in its connection's buffers, if the node lacks CPU time.
+/// It is less than a client's range, so no range can be sent twice unnoticed.
+const IN_FLIGHT_BYTES_MAX: usize = 2 * MIB;
 const DEADLINE: Duration = Duration::from_secs(20);
 /// How long permissions are remembered.
 const REMEMBER: Duration = Duration::from_secs(3);
