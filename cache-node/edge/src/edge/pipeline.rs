@@ -255,8 +255,9 @@ async fn answer(
         upgrade.then(|| (hyper::upgrade::on(&mut incoming), request.connection.begin_request()));
     let sent = std::mem::take(incoming.headers_mut());
     let mut reply = dispatch(edge, request, cached, incoming.into_body(), upgrade).await;
+    let status = reply.response.status();
     let headers = reply.response.headers_mut();
-    if request.site.cookies.protect_removed(&sent, request.uses_cache, headers)
+    if request.site.cookies.protect_removed(&sent, request.uses_cache, status, headers)
         && reply.tier == ResponseSource::Pass
         && !headers.contains_key(SET_COOKIE)
     {

@@ -8,7 +8,7 @@
 use std::borrow::Cow;
 
 use http::header::SET_COOKIE;
-use http::{HeaderMap, HeaderValue};
+use http::{HeaderMap, HeaderValue, StatusCode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -18,10 +18,13 @@ use super::lists::{LIST_MAX, read_list};
 use crate::message::cookies::{
     cookie_name, list_possible_names, may_match_name, retain_cookies, split_cookies,
 };
+use crate::message::hop::HeaderLookup;
 use crate::uri::glob::glob_matches_by;
 
 /// Longest pattern for the names of cookies, in bytes.
 const PATTERN_BYTES_MAX: usize = 256;
+/// The cookies with which frameworks check the tokens of forms.
+const FORM_TOKENS: [&str; 4] = ["*csrf*", "*xsrf*", "*antiforgery*", "__RequestVerificationToken*"];
 
 /// Rules for the cookies of requests. In names, `*` matches any text.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema, Serialize)]
@@ -108,10 +111,14 @@ impl CookiesConfig {
     /// Removes the lines of a response that set a cookie which these rules removed from the request as
     /// its client `sent` it. Applications start a session for each request without one, and that cookie
     /// would replace the client's login. Returns whether a line was removed.
+    ///
+    /// A document may replace the cookie of a form's token, since its form works only with the new one.
+    /// That does not apply if it also starts a session, to which the token may belong.
     pub fn protect_removed(
         &self,
         sent: &HeaderMap,
         uses_cache: bool,
+        status: StatusCode,
         response: &mut HeaderMap,
     ) -> bool {
         let is_harmful = |line: &&HeaderValue| {
@@ -124,7 +131,8 @@ impl CookiesConfig {
                 .any(|pair| cookie_name(pair) == name && !self.stays(pair, uses_cache))
         };
         let lines = response.get_all(SET_COOKIE);
-        if !lines.iter().any(|line| is_harmful(&line)) {
+        let may_have_form = || status.is_success() && (response.is_html() || response.is_json());
+        if lines.iter().filter(is_harmful).all(|line| sets_form_token(line) && may_have_form()) {
             return false;
         }
         let kept: Vec<_> = lines.iter().filter(|line| !is_harmful(line)).cloned().collect();
@@ -141,6 +149,10 @@ impl CookiesConfig {
             || has_more(&self.drop, &other.drop)
             || has_more(&other.harmless, &self.harmless)
     }
+}
+
+fn sets_form_token(line: &HeaderValue) -> bool {
+    FORM_TOKENS.iter().any(|glob| may_match_name(glob, cookie_name(line.as_bytes())))
 }
 
 /// Whether a pattern was probably meant as a regular expression, and so would never match. `.**` is
@@ -171,7 +183,7 @@ pub(super) fn is_listed(patterns: &[String], name: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use http::header::COOKIE;
+    use http::header::{CONTENT_TYPE, COOKIE};
 
     use super::*;
     use crate::config::key_rules::read_key;
@@ -248,7 +260,28 @@ mod tests {
         let sent = headers(&["CookieConsent=yes; sid=1"]);
         for (line, is_removed) in [("CookieConsent=no", false), ("sid=2", true)] {
             let mut response = HeaderMap::from_iter([(SET_COOKIE, HeaderValue::from_static(line))]);
-            assert_eq!(rules.protect_removed(&sent, false, &mut response), is_removed, "{line}");
+            let result = rules.protect_removed(&sent, false, StatusCode::OK, &mut response);
+            assert_eq!(result, is_removed, "{line}");
+        }
+    }
+
+    #[test]
+    fn only_a_document_without_a_new_session_replaces_a_form_token() {
+        let sent = headers(&["csrftoken=1; XSRF-TOKEN=1; .AspNetCore.Antiforgery.x=1; sid=1"]);
+        for (status, kind, lines, is_removed) in [
+            (200, "text/html", &["csrftoken=2", ".AspNetCore.Antiforgery.x=2"][..], false),
+            (200, "application/json", &["XSRF-TOKEN=2"], false),
+            (200, "text/html", &["XSRF-TOKEN=2", "sid=2"], true),
+            (200, "image/png", &["csrftoken=2"], true),
+            (404, "text/html", &["csrftoken=2"], true),
+        ] {
+            let mut response = HeaderMap::new();
+            response.insert(CONTENT_TYPE, kind.parse().unwrap());
+            response.extend(lines.iter().map(|line| (SET_COOKIE, line.parse().unwrap())));
+            let status = StatusCode::from_u16(status).unwrap();
+            rules("keep = []").protect_removed(&sent, true, status, &mut response);
+            let count = response.get_all(SET_COOKIE).iter().count();
+            assert_eq!(count, if is_removed { 0 } else { lines.len() }, "{kind} {lines:?}");
         }
     }
 
