@@ -74,6 +74,26 @@ fn a_personal_page_is_tried_as_a_guest_only_once_and_only_if_it_is_requested_aga
 }
 
 #[test]
+fn a_logged_in_user_costs_one_further_request_for_all_personal_pages() {
+    let cluster = share_cluster(2);
+    let origin = start_application();
+    let site = cluster.add_site_with(origin.url(), json!({ "ttl": { "default_s": 600 } }));
+    let read = |target: &str, cookie| {
+        assert_eq!(get_text(&site, 0, target, &[("cookie", cookie)]), "200");
+    };
+    for order in 0..20 {
+        (0..2).for_each(|_| read(&format!("/orders/{order}"), "sid=cem"));
+    }
+    assert_eq!(origin.requests(), 41);
+    for cookie in ["sid=dan", "sid=cem", "sid=dan", "sid=cem"] {
+        read("/logo", cookie);
+    }
+    assert_eq!(origin.requests_for("/logo").len(), 2, "two users make a URL worth sharing");
+    (0..20).for_each(|_| read("/help", "sid=cem"));
+    assert_eq!(origin.requests_for("/help").len(), 9, "so do many requests of one");
+}
+
+#[test]
 fn a_redirect_keeps_the_parameters_of_each_campaign_link() {
     let cluster = share_cluster(2);
     let origin = ScriptedOrigin::start(|request, out| {
@@ -91,6 +111,17 @@ fn a_redirect_keeps_the_parameters_of_each_campaign_link() {
 
 #[test]
 fn nobody_waits_for_another_users_long_poll() {
+    overtake_long_poll(("authorization", "ann"), [("authorization", "bob"), ("accept", "*/*")]);
+}
+
+#[test]
+fn no_browser_waits_for_the_long_poll_of_another_anonymous_one() {
+    let script = ("sec-fetch-dest", "empty");
+    overtake_long_poll(script, [script; 2]);
+}
+
+/// Each node answers a request with its header of `quick`, while one with `slow` is still waiting.
+fn overtake_long_poll(slow: (&str, &str), quick: [(&str, &str); 2]) {
     let cluster = share_cluster(2);
     let event = OriginGate::default();
     let gate = event.clone();
@@ -102,9 +133,9 @@ fn nobody_waits_for_another_users_long_poll() {
     });
     let site = &cluster.add_site(origin.url());
     thread::scope(|scope| {
-        let poll = scope.spawn(|| get_text(site, 0, "/poll", &[("authorization", "ann")]));
+        let poll = scope.spawn(|| get_text(site, 0, "/poll", &[slow]));
         until("the poll has begun", DEADLINE, || (origin.requests() == 1).then_some(()));
-        for (node, header) in [(0, ("authorization", "bob")), (1, ("accept", "*/*"))] {
+        for (node, header) in quick.into_iter().enumerate() {
             assert_eq!(get_text(site, node, "/poll", &[header]), "news");
             assert!(!poll.is_finished());
         }
@@ -155,6 +186,23 @@ fn a_response_cannot_set_a_cookie_that_was_removed_from_its_request() {
             assert_eq!(lines.len(), expected, "{mode} {method} {cookie}");
             assert_eq!(lines[expected - 1].1, "seen=1");
         }
+    }
+}
+
+#[test]
+fn a_form_gets_its_token_although_the_cookie_was_removed() {
+    let cluster = share_cluster(2);
+    let origin = ScriptedOrigin::start(|request, out| {
+        let token = request.earlier_requests;
+        let lines = format!("Content-Type: text/html\nSet-Cookie: csrftoken={token}");
+        answer(request, out, 200, &lines, format!("csrftoken={token}").as_bytes())
+    });
+    let site = cluster.add_site_with(origin.url(), json!({ "cookies": { "keep": [] } }));
+    let mut cookie = "a=1".to_owned();
+    for visit in 0..3 {
+        let form = site.edge(visit % 2).request("GET", "/form", &[("cookie", &cookie)]).unwrap();
+        cookie = form.head.header("set-cookie").to_owned();
+        assert_eq!(cookie.as_bytes(), form.body, "visit {visit}");
     }
 }
 

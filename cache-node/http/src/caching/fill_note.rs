@@ -30,7 +30,11 @@ const MODIFIED: u8 = 1 << 5;
 const HEADERS: [(u8, &str); 3] =
     [(LOCATION, "location"), (TAG, "etag"), (MODIFIED, "last-modified")];
 
-/// The lowest byte selects the compared fields, and the others are a hash of their values.
+/// A short hash of the user who has left a note.
+pub type UserTag = [u8; 2];
+
+/// From the lowest byte: the compared fields, the number of requests in a row from one user, that user's
+/// tag, and four bytes of a hash of the fields' values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FillNote(pub u64);
 
@@ -81,7 +85,23 @@ impl FillNote {
 
     /// Whether a guest's response is the expected one.
     pub fn matches(self, secret: &[u8; 32], guest: ResponseHead<'_>) -> bool {
-        self == Self::describe(secret, self.fields(), guest)
+        self.with_requests(UserTag::default(), 0) == Self::describe(secret, self.fields(), guest)
+    }
+
+    /// How many of the key's last requests in a row came from this user.
+    pub fn count_requests(self, user: UserTag) -> u8 {
+        let bytes = self.0.to_le_bytes();
+        if self.wants_guest() && bytes[2..4] == user { bytes[1] } else { 0 }
+    }
+
+    /// The same expectation, after `count` requests in a row from this user.
+    #[must_use]
+    pub fn with_requests(self, user: UserTag, count: u8) -> Self {
+        let mut bytes = self.0.to_le_bytes();
+        if self.wants_guest() {
+            bytes[1..4].copy_from_slice(&[count, user[0], user[1]]);
+        }
+        Self(u64::from_le_bytes(bytes))
     }
 
     fn fields(self) -> u8 {
@@ -102,8 +122,8 @@ impl FillNote {
         for (_, name) in HEADERS.iter().filter(|(field, _)| fields & field != 0) {
             add_part(&mut hasher, headers.value(name).unwrap_or_default());
         }
-        let mut note = [fields; 8];
-        hasher.finalize_xof().fill(&mut note[1..]);
+        let mut note = [fields, 0, 0, 0, 0, 0, 0, 0];
+        hasher.finalize_xof().fill(&mut note[4..]);
         Self(u64::from_le_bytes(note))
     }
 }

@@ -24,6 +24,8 @@ const OVERTAKES: StoryRule = StoryRule::unless_overloaded(
 const LOGIN_KEPT: StoryRule =
     StoryRule::certain("requests whose session cookie is removed", "a response replaces a login");
 const COOKIE_SET: StoryRule = StoryRule::certain("new sessions", "a new session's cookie is lost");
+const FORM_WORKS: StoryRule =
+    StoryRule::certain("pages with a form", "a form arrives without its token's cookie");
 const PLAIN: StoryRule =
     StoryRule::certain("clients without gzip", "a client without gzip gets a compressed body");
 const COMPRESSED: StoryRule =
@@ -92,14 +94,17 @@ fn judge_public_cost(log: &StoryLog, call: &VisitorCall) -> Option<bool> {
     applies.then_some(fetches.len() <= 1 + trials)
 }
 
-/// Guests may wait for each other until their node has seen that the page is private.
+/// Guests may wait for each other until their node has seen that the page is private. A script may be
+/// polling, so nobody may wait for that.
 fn judge_overtaking(log: &StoryLog, call: &VisitorCall) -> Option<bool> {
     let overtaking = log.overtakings.iter().find(|it| it.quick == read_serial(&call.request))?;
     let slow = log.find_call(overtaking.slow)?;
     let is_private = log.find_source(slow)?.page.find_reuse_terms(log.site).is_none();
     let is_known =
         log.calls.iter().any(|it| it.done < slow.sent && it.click.node == call.click.node);
-    (is_private && (has_login(&slow.request) || is_known)).then_some(overtaking.has_overtaken)
+    let is_script = slow.request.headers.has("sec-fetch-dest");
+    (is_private && (has_login(&slow.request) || is_script || is_known))
+        .then_some(overtaking.has_overtaken)
 }
 
 fn check_response(
@@ -112,8 +117,12 @@ fn check_response(
     let is_logged_in = has_session(&call.request);
     let starts_session = fetch.page.starts_session;
     let sets_cookie = headers.has("set-cookie");
+    let sets = |name| headers.join("set-cookie").is_some_and(|lines| lines.contains(name));
+    let shows_form =
+        fetch.page.has_form && fetch.page.status == 200 && !(starts_session && is_logged_in);
+    checks.require(FORM_WORKS, call, shows_form.then_some(sets("csrftoken=")));
     checks.require(LOGIN_KEPT, call, (starts_session && is_logged_in).then_some(!sets_cookie));
-    checks.require(COOKIE_SET, call, (starts_session && !is_logged_in).then_some(sets_cookie));
+    checks.require(COOKIE_SET, call, (starts_session && !is_logged_in).then_some(sets("session=")));
 
     let compresses = fetch.page.gzip != OriginGzip::Never;
     let wants_gzip = accepts_gzip(&call.request);

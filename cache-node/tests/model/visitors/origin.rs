@@ -149,6 +149,9 @@ fn compose_page(page: &PageTerms, request: &WireRequest, date: SystemTime) -> Wi
     if page.starts_session {
         lines.push(("set-cookie", format!("session=new-{}; Path=/", read_serial(request))));
     }
+    if page.has_form {
+        lines.push(("set-cookie", "csrftoken=new; Path=/".to_owned()));
+    }
     let mut response = WireResponse::new(page.status, body);
     if response.is_redirect() {
         lines.push(("location", "/moved".to_owned()));

@@ -6,6 +6,10 @@ use super::terms::{PageTerms, SiteTerms};
 pub(super) const LOGINS: [&str; 3] =
     [SESSION_COOKIE, "authorization: Bearer login-{user}", "x-api-key: login-{user}"];
 pub(super) const SESSION_COOKIE: &str = "cookie: session=login-{user}";
+/// The cookie that belongs to the token of an earlier form.
+pub(super) const FORM_COOKIE: &str = "cookie: csrftoken=old";
+/// What a browser adds to the requests of scripts.
+pub(super) const SCRIPT_HEADER: &str = "sec-fetch-dest: empty";
 /// The parameter that every site leaves out of its cache key.
 pub(super) const CAMPAIGN: &str = "utm_source";
 

@@ -2,8 +2,8 @@
 //! every request alike.
 
 use super::plan::{
-    COMMON_ADDITIONS, Click, LOGINS, PageStory, SESSION_COOKIE, StoryStep, UNLISTED_ADDITIONS,
-    VisitorPlan,
+    COMMON_ADDITIONS, Click, FORM_COOKIE, LOGINS, PageStory, SCRIPT_HEADER, SESSION_COOKIE,
+    StoryStep, UNLISTED_ADDITIONS, VisitorPlan,
 };
 use super::terms::{LONG_S, LifetimeField, OriginGzip, PageTerms, SiteTerms};
 use crate::generate::ScenarioRng;
@@ -224,7 +224,9 @@ fn write_single_click(writer: &mut StoryWriter<'_>) {
     writer.draw_directive(25);
     writer.page.status = writer.rng.pick(&[200, 200, 200, 200, 302, 403, 404, 503]);
     writer.page.starts_session = writer.rng.chance(30);
+    writer.page.has_form = writer.rng.chance(30);
     let mut click = writer.draw_tracked_guest();
+    click.lines.extend(writer.page.has_form.then_some(FORM_COOKIE));
     if writer.page.starts_session && writer.rng.chance(70) {
         click.lines.push(SESSION_COOKIE);
     } else if writer.rng.chance(40) {
@@ -438,13 +440,17 @@ fn write_long_poll(writer: &mut StoryWriter<'_>) {
     let login = writer.rng.pick(&LOGINS[usize::from(writer.site.removes_cookies)..]);
     let mut slow = writer.draw_user(1, login);
     let mut quick = writer.draw_user(2, login);
-    match writer.rng.below(4) {
+    match writer.rng.below(5) {
         0 => quick.lines.clear(),
         1 => {
             slow.lines.clear();
             quick.lines.clear();
             slow.node = quick.node;
             writer.add(|_| quick.clone());
+        }
+        2 => {
+            slow.lines = vec![SCRIPT_HEADER];
+            quick.lines = vec![SCRIPT_HEADER];
         }
         _ => {}
     }

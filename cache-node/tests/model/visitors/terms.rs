@@ -130,6 +130,8 @@ pub(super) struct PageTerms {
     pub(super) is_private_for_logins: bool,
     /// A request without a session cookie gets a new one.
     pub(super) starts_session: bool,
+    /// The page has a form that works only with the cookie that it sets.
+    pub(super) has_form: bool,
     pub(super) padding_bytes: usize,
     pub(super) is_chunked: bool,
     /// The origin takes over a second to respond.
@@ -196,7 +198,8 @@ impl PageTerms {
             _ => (None, None),
         };
         let is_forbidden = self.forbids_storing() && forced_s.is_none();
-        if is_forbidden || self.starts_session || self.list_varying().any(|name| name == "*") {
+        let sets_cookie = self.starts_session || self.has_form;
+        if is_forbidden || sets_cookie || self.list_varying().any(|name| name == "*") {
             return None;
         }
         let stated_s = if self.directive == "no-cache" { Some(0) } else { self.lifetime_s };

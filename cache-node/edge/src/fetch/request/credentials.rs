@@ -1,12 +1,15 @@
 //! The client's credentials in a request, and the same request without them.
 //!
 //! Decided: a request waits only 5 s for another user's response, which may be a private long poll.
-//! Users with different credentials therefore do not share the first fetch of a slower page.
+//! Users with different credentials therefore do not share the first fetch of a slower page. Neither do
+//! the scripts of different browsers, which also poll without credentials. Other guests wait, so that a
+//! crowd does not add to the load of a slow origin.
 
 use http::{HeaderMap, StatusCode};
 use shoal_http::caching::audience::{
     Audience, ClientCredentials, decide_audience, has_site_lifetime,
 };
+use shoal_http::caching::fill_note::UserTag;
 use shoal_http::caching::freshness::ExchangeTimes;
 use shoal_http::caching::storable::ResponseFacts;
 use shoal_http::config::credentials::LoginFacts;
@@ -28,12 +31,30 @@ impl FetcherState {
         if is_shared {
             return 0;
         }
-        let mut hasher = blake3::Hasher::new_keyed(&self.secret);
-        hasher.update(b"shoal waiting user v1").update(request.key.as_bytes());
-        hasher.update(&request.user().unwrap_or_default());
+        let mut hasher = self.hash_key_and_user(b"shoal waiting user v1", request);
+        if let Some(connection) = request.sender
+            && request.headers.get("sec-fetch-dest").is_some_and(|it| it == "empty")
+        {
+            hasher.update(&self.directory.node_id().0.to_le_bytes());
+            hasher.update(&connection.0.to_le_bytes());
+        }
         let mut hash = [0; 8];
         hasher.finalize_xof().fill(&mut hash);
         u64::from_le_bytes(hash) | 1
+    }
+
+    /// Identifies the request's user in the note for its key.
+    pub(crate) fn tag_user(&self, request: &FetchRequest) -> UserTag {
+        let mut tag = UserTag::default();
+        self.hash_key_and_user(b"shoal note user v1", request).finalize_xof().fill(&mut tag);
+        tag
+    }
+
+    fn hash_key_and_user(&self, purpose: &[u8], request: &FetchRequest) -> blake3::Hasher {
+        let mut hasher = blake3::Hasher::new_keyed(&self.secret);
+        hasher.update(purpose).update(request.key.as_bytes());
+        hasher.update(&request.user().unwrap_or_default());
+        hasher
     }
 }
 

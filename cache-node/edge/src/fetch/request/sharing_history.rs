@@ -44,8 +44,8 @@ pub(crate) enum Sharing {
 #[derive(Default)]
 pub(crate) struct SharingHistory {
     last: Generations<ObjectKey, (Sharing, u64), KEYS_MAX>,
-    /// Until when a user's requests for a key are not tried as a guest.
-    unlike_guests: Generations<(ObjectKey, Option<UserHash>), u64, KEYS_MAX>,
+    /// The users who got another response than a guest, for a key or for any, and until when that counts.
+    unlike_guests: Generations<(Option<ObjectKey>, Option<UserHash>), u64, KEYS_MAX>,
 }
 
 impl SharingHistory {
@@ -72,14 +72,16 @@ impl SharingHistory {
         user: Option<UserHash>,
     ) {
         self.unlike_guests.sweep(|until_ms| now_ms < *until_ms);
-        self.unlike_guests.insert((key, user), now_ms + UNLIKE_GUESTS_MS);
+        for key in [Some(key), None] {
+            self.unlike_guests.insert((key, user), now_ms + UNLIKE_GUESTS_MS);
+        }
     }
 
-    /// Whether this user has recently got another response than a guest.
+    /// Whether this user has recently got another response than a guest; without a `key`, for any.
     pub(crate) fn is_unlike_guests(
         &self,
         now_ms: u64,
-        key: ObjectKey,
+        key: Option<ObjectKey>,
         user: Option<UserHash>,
     ) -> bool {
         self.unlike_guests.get(&(key, user)).is_some_and(|until_ms| now_ms < *until_ms)

@@ -13,6 +13,9 @@
 //!
 //! Decided: the home keeps the note, since a note on each node would cost one request per node. Such an
 //! object leaves the origin twice. Homes of release 0.3 keep no notes.
+//!
+//! Decided: a user's own second request counts too, since all visitors may carry the same unknown header.
+//! But once a user has turned out to be logged in, a URL that nobody else requests is probably personal.
 
 use http::header::{IF_MODIFIED_SINCE, IF_NONE_MATCH, SET_COOKIE};
 use http::{HeaderMap, StatusCode};
@@ -22,6 +25,7 @@ use shoal_http::caching::fill_note::{FillNote, is_declared_public};
 use shoal_http::caching::freshness::freshness;
 use shoal_http::caching::serve::is_ever_fresh;
 use shoal_http::message::resume::is_transient;
+use shoal_proto::ObjectKey;
 use shoal_proto::wire::v1::follow_failed::Reason;
 
 use super::from_origin::{OriginFill, pass_response};
@@ -35,6 +39,9 @@ use crate::fetch::request::own_url::is_redirect;
 use crate::fetch::request::sharing_history::Sharing;
 use crate::fetch::request::types::FetchError;
 use crate::origin::OriginError;
+
+/// How often a user who is known to be logged in must request a key alone before it is tried as a guest.
+const LOGIN_REQUESTS_BEFORE_GUEST: u8 = 8;
 
 /// The response that a flight stores or passes on, or the step that ends the flight.
 type FillResult = Result<ClassifiedResponse, FlightStep>;
@@ -70,8 +77,9 @@ impl OriginFill<'_> {
             note = FillNote::expect_status(&self.job.inner.secret, StatusCode::OK);
         }
         let needs_guest = note.wants_guest() && !credentials.is_empty();
+        let earlier_requests = note.count_requests(self.job.inner.tag_user(request));
         let mut mismatch = None;
-        if needs_guest && self.may_try_guest() {
+        if needs_guest && self.may_try_guest(earlier_requests) {
             match on_heap(|| self.try_guest_variants(credentials, note)).await? {
                 Ok(classified) => return Ok(classified),
                 Err(found) => mismatch = Some(found),
@@ -81,12 +89,12 @@ impl OriginFill<'_> {
             self.job.announce_user();
             if let Some(own) = on_heap(|| self.try_own_url()).await {
                 let own = own.map_err(|error| self.job.end_with_origin_error(error))?;
-                return Err(self.pass_own_url_response(own, mismatch));
+                return Err(self.pass_own_url_response(own, mismatch, earlier_requests));
             }
         }
         let own = self.request_first_response().await;
         let mut own = own.map_err(|error| self.job.end_with_origin_error(error))?;
-        let expected = self.leave_note(&mut own, mismatch);
+        let expected = self.leave_note(&mut own, mismatch, earlier_requests);
         // No client waits for this response, or for a range that this node has chosen.
         let is_for_store = !self.job.serves_client()
             || self.job.request.is_from_node
@@ -106,17 +114,20 @@ impl OriginFill<'_> {
         FillNote(lease.map_or(0, |lease| std::mem::replace(&mut lease.note, note.0)))
     }
 
-    /// A guest's request has no validators, and the edge does not evaluate them for a passed range.
-    fn may_try_guest(&self) -> bool {
+    /// `earlier_requests` are those that this user has sent for the key since any other user's.
+    fn may_try_guest(&self, earlier_requests: u8) -> bool {
         let request = &self.job.request;
+        // A guest's request has no validators, and the edge does not evaluate them for a passed range.
         let is_conditional_range =
             request.range.is_some() && allows_not_modified(&request.conditions);
-        !is_conditional_range && !self.is_unlike_guests()
+        let seems_personal = (1..LOGIN_REQUESTS_BEFORE_GUEST).contains(&earlier_requests)
+            && self.is_unlike_guests(None);
+        !is_conditional_range && !seems_personal && !self.is_unlike_guests(Some(request.key))
     }
 
-    fn is_unlike_guests(&self) -> bool {
+    fn is_unlike_guests(&self, key: Option<ObjectKey>) -> bool {
         let user = self.job.request.user();
-        self.job.inner.recent.lock().is_unlike_guests(clock::unix_ms(), self.job.key(), user)
+        self.job.inner.recent.lock().is_unlike_guests(clock::unix_ms(), key, user)
     }
 
     /// Leaves a note if only its credentials keep the client's `own` response from being shared.
@@ -125,6 +136,7 @@ impl OriginFill<'_> {
         &mut self,
         own: &mut ClassifiedResponse,
         guest: Option<GuestMismatch>,
+        earlier_requests: u8,
     ) -> FillNote {
         // The stale copy's headers decide about a `304` for it.
         let is_update = own.response.status == StatusCode::NOT_MODIFIED && self.job.stale.is_some();
@@ -137,7 +149,7 @@ impl OriginFill<'_> {
         let expected =
             FillNote::expect_like(secret, &request.site, &credentials, own.response.head());
         let note = match guest {
-            None if self.is_unlike_guests() => FillNote::NONE,
+            None if self.is_unlike_guests(Some(request.key)) => FillNote::NONE,
             None => expected,
             Some(GuestMismatch::Failed) => return FillNote::NONE,
             // The note was about an earlier version, or another coding.
@@ -155,7 +167,8 @@ impl OriginFill<'_> {
         if note == FillNote::NONE {
             own.sharing = request.user().map(Sharing::Personal);
         }
-        self.replace_note(note);
+        let user = self.job.inner.tag_user(request);
+        self.replace_note(note.with_requests(user, earlier_requests.saturating_add(1)));
         note
     }
 
@@ -164,8 +177,9 @@ impl OriginFill<'_> {
         &mut self,
         mut own: ClassifiedResponse,
         guest: Option<GuestMismatch>,
+        earlier_requests: u8,
     ) -> FlightStep {
-        self.leave_note(&mut own, guest);
+        self.leave_note(&mut own, guest, earlier_requests);
         let status = own.response.status;
         self.job.inner.record_sharing(&self.job.request, status, own.sharing);
         if own.storable.is_ok() || own.sharing == Some(Sharing::Shared) {
