@@ -74,9 +74,11 @@ fi
 export SDK_PYTHON=$cache/sdks/bin/python3 NODE_MODULES=$cache/node/node_modules
 for tool in "${conda_tools[@]}"; do
     program=${tool%%:*} package=${tool#*:}
-    PATH="$PATH:$cache/$package/bin"
+    # Java cuts the path of Gradle's agent at an equals sign.
+    prefix=$cache/${package//=/-}
+    PATH="$PATH:$prefix/bin"
     if [ -z "$quick" ] && ! command -v "$program" >/dev/null; then
-        micromamba create --yes --quiet --prefix "$cache/$package" --channel conda-forge \
+        micromamba create --yes --quiet --prefix "$prefix" --channel conda-forge \
             "$package" >/dev/null
     fi
 done

@@ -57,7 +57,7 @@ def start_server(bench, rules=""):
                 env={**os.environ, "HOME": str(folder), "MINIO_ROOT_USER": KEY_ID,
                      "MINIO_ROOT_PASSWORD": SECRET_KEY, "MINIO_UPDATE": "off"})
     url = f"http://{address}"
-    eventually("a bucket", lambda: fetch(f"{url}/minio/health/live", 2)[0] == 200, every=0.05)
+    eventually("a bucket", lambda: fetch(f"{url}/minio/health/cluster", 2)[0] == 200, every=0.05)
     server = connect(url)
     server.create_bucket(Bucket="bucket")
     return bench.proxy(url, rules=rules), server
