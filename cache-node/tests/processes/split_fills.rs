@@ -140,6 +140,22 @@ fn a_download_with_a_wrong_digest_cannot_be_resumed_at_any_node() {
 }
 
 #[test]
+fn a_wrong_upload_does_not_block_the_right_file_at_another_path() {
+    let cluster = share_cluster(1);
+    let lines = format!("cache-control: private\r\ndocker-content-digest: {}", *DIGEST);
+    let origin = ScriptedOrigin::start(move |request, out| {
+        if request.target == "/upload" {
+            return answer(request, out, 200, &lines, b"something else");
+        }
+        let lines = format!("{lines}\r\ncontent-range: bytes 0-8/{LENGTH}");
+        answer(request, out, 206, &lines, &FILE[..9])
+    });
+    let site = cluster.add_site_with(origin.url(), json!({ "digests": true }));
+    assert!(!site.edge(0).get("/upload").is_ok_and(|reply| reply.head.status == 200));
+    assert_range(&site, 0, "/release", 0..9);
+}
+
+#[test]
 fn a_range_of_all_bytes_is_verified_although_it_is_not_stored() {
     let cluster = share_cluster(1);
     for (digest, is_right) in [(&DIGEST["sha256:".len()..], true), (&"ab".repeat(32), false)] {

@@ -53,7 +53,7 @@ impl Fetcher {
         let site = &request.site;
         let fetched = on_heap(|| self.get_for_url(request.clone())).await?;
         let digests = list_unverified_digests(&request, &fetched);
-        if !self.inner.has_recent_mismatch(site, &digests).await {
+        if !self.inner.has_recent_mismatch(&request, &digests).await {
             let Fetched::Pass(mut response) = fetched else { return Ok(fetched) };
             response = verify::verify_passed(site, &request.policy, response);
             response.body = self.inner.watch_for_mismatch(&request, response.body);

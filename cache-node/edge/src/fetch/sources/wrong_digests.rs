@@ -1,8 +1,9 @@
 //! Keeps ranges from completing a file that is known to have a wrong digest. A client resumes an aborted
 //! download with a range, at any node, and a range cannot be verified alone.
 //!
-//! A mismatch leaves a *record*: an empty object under a key of the site and the digest. Like any object,
-//! it is found by all nodes, survives restarts, and is covered by a purge of its URL.
+//! A mismatch leaves a *record*: an empty object under a key of the site, the path and the digest. Like any
+//! object, it is found by all nodes, survives restarts, and is covered by a purge of its URL. The path is
+//! part of the key, because one user's wrong upload must not block the right file elsewhere.
 //!
 //! Invariants: the record is published before any reader sees the error of that body. While it is
 //! fresh, ranges come only from a verified object.
@@ -37,11 +38,14 @@ const RECORD_LIFETIME_MS: u64 = 600_000;
 /// How long a range waits for the index. Without a reply, it is sent.
 const INDEX_WAIT: Duration = Duration::from_secs(2);
 
-fn derive_record_key(secret: &[u8; 32], site: &Site, digest: &Sha256) -> ObjectKey {
+fn derive_record_key(secret: &[u8; 32], request: &FetchRequest, digest: &Sha256) -> ObjectKey {
+    let site = &request.site;
+    // A client may resume with a new signature in the query.
+    let path = request.target.split('?').next().unwrap_or_default();
     let mut hasher = blake3::Hasher::new_keyed(secret);
     hasher.update(b"shoal wrong digest v1").update(digest);
     // One site may mirror several registries. No name contains a space.
-    hasher.update(format!("{} {}", site.name(), site.origin()).as_bytes());
+    hasher.update(format!("{} {} {path}", site.name(), site.origin()).as_bytes());
     ObjectKey::new(*hasher.finalize().as_bytes())
 }
 
@@ -83,7 +87,7 @@ impl FetcherState {
     }
 
     async fn write_mismatch(&self, request: &FetchRequest, digest: &Sha256) -> Option<()> {
-        let key = derive_record_key(&self.secret, &request.site, digest);
+        let key = derive_record_key(&self.secret, request, digest);
         let position = self.directory.fence_position();
         let head = ObjectHead {
             key,
@@ -110,8 +114,8 @@ impl FetcherState {
         self.return_to_owner(key).await
     }
 
-    async fn has_record(&self, site: &Site, digest: &Sha256) -> bool {
-        let key = derive_record_key(&self.secret, site, digest);
+    async fn has_record(&self, request: &FetchRequest, digest: &Sha256) -> bool {
+        let key = derive_record_key(&self.secret, request, digest);
         let now_ms = clock::unix_ms();
         if let Some(own) = self.store.get(&key).await
             && now_ms < own.manifest().head().freshness.fresh_until_ms()
@@ -119,13 +123,19 @@ impl FetcherState {
         {
             return true;
         }
-        let found = tokio::time::timeout(INDEX_WAIT, self.find_holders(site, key)).await;
+        let found = tokio::time::timeout(INDEX_WAIT, self.find_holders(&request.site, key)).await;
         found.ok().flatten().is_some_and(|(head, ..)| now_ms < head.fresh_until_ms)
     }
 
     /// Whether any of these digests has a fresh record.
-    pub(crate) async fn has_recent_mismatch(&self, site: &Site, digests: &[Sha256]) -> bool {
-        join_all(digests.iter().map(|digest| self.has_record(site, digest))).await.contains(&true)
+    pub(crate) async fn has_recent_mismatch(
+        &self,
+        request: &FetchRequest,
+        digests: &[Sha256],
+    ) -> bool {
+        join_all(digests.iter().map(|digest| self.has_record(request, digest)))
+            .await
+            .contains(&true)
     }
 }
 
