@@ -14,7 +14,7 @@ use crate::autoscale::{self, DiskNeed, Load, PoolCurve, ScaleBound, ScaleDecisio
 use crate::context::{ConditionReason, Context, NodeSample, PoolSample};
 use crate::control::{AdminListener, ControlClient};
 use crate::crd::CachePool;
-use crate::crd::pool::{Autoscaling, AutoscalingStatus, DiskNeedStatus};
+use crate::crd::pool::{Autoscaling, AutoscalingStatus, DiskNeedStatus, PoolStatus};
 use crate::observe::pods;
 use crate::status::{ConditionUpdate, condition_update, count};
 
@@ -100,8 +100,7 @@ pub(super) async fn desired_size(
     let plain = usize::try_from(pool.spec.replicas).unwrap_or_default();
     let Some(spec) = &pool.spec.autoscaling else { return DesiredSize::fixed(plain) };
     let before = pool.status.as_ref().and_then(|status| status.autoscaling.clone());
-    let now = before.as_ref().and_then(|it| usize::try_from(it.desired_replicas).ok());
-    let now = now.unwrap_or(plain);
+    let now = find_current_size(pool.status.as_ref()).unwrap_or(plain);
     let ignored_replicas = Some(pool.spec.replicas);
     if before.as_ref().and_then(|it| it.ignored_replicas).is_some_and(|it| it != pool.spec.replicas)
     {
@@ -139,6 +138,15 @@ pub(super) async fn desired_size(
     let desired = DesiredSize::decided(decision.nodes, status, &sample);
     context.with_pool_memory(pool, |memory| memory.sample = Some(sample));
     desired
+}
+
+/// The size from which autoscaling continues; `None` for a new pool. The change that turns autoscaling on
+/// usually removes `spec.replicas`, whose default must not shrink the pool.
+fn find_current_size(status: Option<&PoolStatus>) -> Option<usize> {
+    let status = status?;
+    let decided = status.autoscaling.as_ref().map(|it| it.desired_replicas);
+    let size = decided.or((status.desired_replicas > 0).then_some(status.desired_replicas))?;
+    usize::try_from(size).ok()
 }
 
 /// The status after a decision: PURE.

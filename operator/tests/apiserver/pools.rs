@@ -61,8 +61,9 @@ pub(crate) async fn scaled_by_kubernetes(fixture: &OperatorFixture) {
 
 /// More requests than two nodes should serve add nodes, and the reason is reported.
 pub(crate) async fn scale_by_load(fixture: &OperatorFixture) {
-    let target = json!({ "autoscaling": {
-        "minReplicas": 2, "maxReplicas": 4, "requestsPerSecond": 20, "scaleUpAfterSeconds": 0,
+    // Autoscaling begins at the two nodes that the pool has, whatever happens to `replicas`.
+    let target = json!({ "replicas": 1, "autoscaling": {
+        "minReplicas": 1, "maxReplicas": 4, "requestsPerSecond": 20, "scaleUpAfterSeconds": 0,
     }});
     let pools = fixture.api::<CachePool>();
     let by = PatchParams::default();
@@ -79,6 +80,7 @@ pub(crate) async fn scale_by_load(fixture: &OperatorFixture) {
     fixture.wait_for_condition::<CachePool>("edge", "ScalingActive", "True").await;
     let events = fixture.events("edge", "Scaled").await;
     assert!(events.iter().any(|note| note.starts_with("from 2 to 4 nodes: ")), "{events:#?}");
+    assert!(!events.iter().any(|note| note.starts_with("from 1 ")), "{events:#?}");
     fixture.scale(7).await;
     eventually("a warning about the ignored count", || async {
         let events = fixture.events("edge", "ReplicasIgnored").await;
