@@ -19,12 +19,11 @@ const SCENARIO: (&str, [&str; 2]) = ("purge-storm", ["--set=duration=10s", "--se
 
 /// The chart's test of the cluster.
 pub(crate) fn helm_test(kube: &Kube) -> StepOutcome {
-    let args = ["test", CLUSTER, "--namespace", NAMESPACE, "--timeout", "90s"];
+    let args = ["test", CLUSTER, "--namespace", NAMESPACE, "--timeout", "90s", "--logs"];
     let passed = kube
         .plain_helm("helm", &args)
         .map(|_| "the tier reported all its members, and a node answered".to_owned());
     passed.map_err(|why| {
-        // Helm deletes the pod of a test that passed.
         let log = kube.kubectl(&["logs", &format!("{CLUSTER}-test")]);
         format!("{why}; its pod: {}", log.unwrap_or_else(|none| none))
     })

@@ -3,12 +3,16 @@
 {{- $test := .Values.test | default dict }}
 {{- /* A classic sidecar keeps the pod running. A native one ends with it, and still passes strict mTLS. */}}
 {{- $native := dict "sidecar.istio.io/nativeSidecar" "true" "config.alpha.linkerd.io/proxy-enable-native-sidecar" "true" }}
+{{- /* `helm test --logs` needs pods that have one container, and that stay after they have passed. */}}
+{{- range $check := list "request" "status" }}
+{{- with $ }}
+---
 # `helm test`: a super-node responds and reports all members, and a node answers a request at the clients'
 # Service.
 apiVersion: v1
 kind: Pod
 metadata:
-  name: {{ include "shoal.name" . }}-test
+  name: {{ include "shoal.name" . }}-test{{ if eq $check "status" }}-status{{ end }}
   namespace: {{ .Release.Namespace }}
   labels:
     {{- include "shoal.labels" (list . "test") | nindent 4 }}
@@ -18,7 +22,7 @@ metadata:
   annotations:
     {{- merge dict ($test.podAnnotations | default dict) $native | toYaml | nindent 4 }}
     helm.sh/hook: test
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    helm.sh/hook-delete-policy: before-hook-creation
 spec:
   restartPolicy: Never
   nodeSelector: {kubernetes.io/os: linux}
@@ -38,12 +42,21 @@ spec:
     {{- with include "shoal.demoOrigin" . }}
     {{- $hosts = append $hosts . }}
     {{- end }}
-    - name: request
+    - name: {{ $check }}
       image: {{ include "shoal.image" (list . .Values.image) }}
       {{- with .Values.image.pullPolicy }}
       imagePullPolicy: {{ . }}
       {{- end }}
+      resources:
+        requests:
+          cpu: 10m
+          memory: 32Mi
+        limits:
+          memory: 128Mi
+      securityContext:
+        {{- include "shoal.containerSecurity" . | nindent 8 }}
       args:
+      {{- if eq $check "request" }}
         - get
         - --head
         - --connect-to={{ $service }}:80
@@ -56,34 +69,13 @@ spec:
       env:
         - {name: SHOAL_GET_FAIL_ON, value: "421,502,503,504"}
       {{- end }}
-      resources:
-        requests:
-          cpu: 10m
-          memory: 32Mi
-        limits:
-          memory: 128Mi
-      securityContext:
-        {{- include "shoal.containerSecurity" . | nindent 8 }}
-    - name: status
-      image: {{ include "shoal.image" (list . .Values.image) }}
-      {{- with .Values.image.pullPolicy }}
-      imagePullPolicy: {{ . }}
-      {{- end }}
-      args:
+      {{- else }}
         - status
         - --admin={{ ternary "https" "http" (eq $https "on") }}://{{ include "shoal.cluster" . }}-super.{{ .Release.Namespace }}.svc:9400
         {{- if $https }}
         - --admin-ca=/etc/shoal/ca/ca.crt
         {{- end }}
         - --timeout=10s
-      resources:
-        requests:
-          cpu: 10m
-          memory: 32Mi
-        limits:
-          memory: 128Mi
-      securityContext:
-        {{- include "shoal.containerSecurity" . | nindent 8 }}
       {{- if $https }}
       volumeMounts:
         - name: ca
@@ -96,4 +88,7 @@ spec:
         secretName: {{ include "shoal.cluster" . }}-ca
         items: [{key: ca.crt, path: ca.crt}]
       {{- end }}
+      {{- end }}
+{{- end }}
+{{- end }}
 {{- end }}
