@@ -166,7 +166,8 @@ impl<'a> FillFollower<'a> {
         }
         // A response that is not fresh may serve only the filler's client, unless the origin
         // confirms it for this one.
-        let waited = head.freshness.response_time_ms >= self.job.started_ms;
+        // Within one millisecond, the request may also have begun after the response.
+        let waited = head.freshness.response_time_ms > self.job.started_ms;
         let fresh = serve::may_answer_other_request(&head, waited, clock::unix_ms())
             && !self.job.inner.collect_facts_for(&self.job.request, &head).is_overwritten;
         let mut lookup = self.job.lookup();
