@@ -29,7 +29,7 @@
 //! | | [`sizing`], [`config`], [`sync_pace`] | the limits on this machine; when a file is synced |
 //! | | [`record`], [`charge`] | the catalog's rows; the budget that an object needs |
 //! | | [`written`], [`absent`], [`free_blocks`] | sets of written chunks, missing chunks and free blocks |
-//! | | [`error`], [`file_ids`], [`locks`] | errors, the numbers of bodies, locks |
+//! | | [`error`], [`file_ids`], [`locks`], [`paged_list`] | errors, the numbers of bodies, locks, a long list |
 //!
 //! Invariants:
 //! - A chunk is readable only after it was verified: by the caller before it is written, and by the
@@ -87,6 +87,7 @@ pub mod miss_curve;
 mod object;
 mod pack;
 mod page_cache;
+mod paged_list;
 mod pages;
 mod partial;
 mod pieces;

@@ -29,6 +29,7 @@ use super::error::{Fault, Result, StoreError};
 use super::full_start::Evictions;
 use super::memory::MemoryCache;
 use super::pack::Pack;
+use super::paged_list::PagedList;
 use super::record::{BodyLocation, ObjectRecord};
 use super::room::space;
 use super::scrub::Scrub;
@@ -44,11 +45,10 @@ const BODIES_DIR: &str = "bodies";
 const PACK_FILE: &str = "pack";
 const LOCK_FILE: &str = "LOCK";
 const LOCK_MODE: u32 = 0o600;
-/// The list of records shrinks whenever its size divided by this number has been restored.
-const SHRINK_PART: usize = 4;
 
+type RecordList = PagedList<(ObjectKey, ObjectRecord)>;
 /// All objects in the catalog, and the numbers of bodies and records that were left over.
-type RecoveredRecords = (Vec<(ObjectKey, ObjectRecord)>, usize, usize);
+type RecoveredRecords = (RecordList, usize, usize);
 
 /// Opens the store, creating its directory if necessary. Also returns the pending check of its
 /// files. Blocks.
@@ -85,7 +85,7 @@ pub(super) fn open(
         MemoryCache::new(config.memory_bytes, metrics.memory_bytes.clone(), bodies.buffers.clone());
     let pack = Pack::open(dir.join(PACK_FILE), config.budget_bytes)?;
     let disk = Arc::new(Disk::new(catalog, bodies, pack, memory));
-    let scrub = Scrub::new(&records);
+    let scrub = Scrub::new(records.iter().map(|(_, record)| record));
     let objects_max = objects_max(&config);
     let mut table = ObjectTable::new(&budget, stored_bytes, metrics.clone());
     restore(records, &mut table, &disk, &budget, objects_max)?;
@@ -157,10 +157,12 @@ fn open_catalog_on_any_disk(
         }
     };
     let Ok(catalog) = Catalog::open_read_only(&path, memory, &full) else { return Err(full) };
-    let mut records = Vec::new();
+    let mut records = RecordList::new();
     let visited = catalog.visit_records(|key, record| {
         let has_body = record.filter(|it| it.is_protected || it.body().place != BodyLocation::File);
-        records.extend(has_body.map(|record| (key, record)));
+        if let Some(record) = has_body {
+            records.push((key, record));
+        }
     });
     visited.map_err(|fault| fault.into_error(|_| full))?;
     Ok((catalog, (records, evictions.evicted.len(), 0)))
@@ -212,7 +214,7 @@ fn recover(
     bodies: &Bodies,
     evicted: &HashSet<FileId>,
 ) -> Result<RecoveredRecords, Fault> {
-    let mut records = Vec::new();
+    let mut records = RecordList::new();
     let mut unusable = Vec::new();
     catalog.visit_records(|key, record| match record {
         Some(record) if !evicted.contains(&record.file) => records.push((key, record)),
@@ -240,7 +242,7 @@ fn remove_all(bodies: &Bodies) -> Result<usize> {
 
 /// Frees bodies without a record, and missing chunks of files that were being changed.
 fn free_leftovers(
-    records: &[(ObjectKey, ObjectRecord)],
+    records: &RecordList,
     catalog: &Catalog,
     bodies: &Bodies,
 ) -> Result<usize, Fault> {
@@ -265,7 +267,7 @@ fn free_leftovers(
 }
 
 /// PURE. Finds the records whose slots were reused, because the catalog had refused to delete them.
-fn find_overwritten(records: &[(ObjectKey, ObjectRecord)]) -> HashSet<FileId> {
+fn find_overwritten(records: &RecordList) -> HashSet<FileId> {
     let mut packed: Vec<_> = records.iter().filter_map(|(_, it)| Some((it.slot?, it))).collect();
     packed.sort_unstable_by_key(|(slot, _)| *slot);
     let mut overwritten = HashSet::new();
@@ -284,21 +286,16 @@ fn find_overwritten(records: &[(ObjectKey, ObjectRecord)]) -> HashSet<FileId> {
 /// Restores the protected objects, and then the newest objects that fit into the budget. Removes the
 /// others.
 fn restore(
-    mut records: Vec<(ObjectKey, ObjectRecord)>,
+    mut records: RecordList,
     table: &mut ObjectTable,
     disk: &Disk,
     budget: &Arc<Budget>,
     objects_max: usize,
 ) -> Result<()> {
-    records
-        .sort_unstable_by_key(|(_, record)| (record.is_protected, record.stored_ms, record.file));
+    records.sort_by_key(|(_, record)| (record.is_protected, record.stored_ms, record.file));
     let overwritten = find_overwritten(&records);
     let mut slots = Vec::new();
     while let Some((key, record)) = records.pop() {
-        // The table reuses this memory, so that a start does not need both.
-        if records.len() < records.capacity() - records.capacity() / SHRINK_PART {
-            records.shrink_to_fit();
-        }
         let fits = table.len() < objects_max;
         let reservation = if overwritten.contains(&record.file) {
             None

@@ -41,8 +41,8 @@ pub(super) struct Scrub {
 }
 
 impl Scrub {
-    pub(super) fn new(records: &[(ObjectKey, ObjectRecord)]) -> Self {
-        let bodies = records.iter().map(|(_, record)| record.body());
+    pub(super) fn new<'a>(records: impl Iterator<Item = &'a ObjectRecord>) -> Self {
+        let bodies = records.map(ObjectRecord::body);
         let files = bodies.filter(|body| body.place == BodyLocation::File);
         let mut known: Vec<FileId> = files.map(|body| body.file).collect();
         known.sort_unstable();

@@ -9,8 +9,8 @@ use std::ops::{Bound, Index, IndexMut};
 
 use shoal_proto::ObjectKey;
 
-/// Size of one allocation of rows. Allocators round up other sizes than powers of two.
-const PAGE_BYTES: usize = 256 * 1024;
+use crate::paged_list::PAGE_BYTES;
+
 /// A block of this many positions is split.
 const BLOCK_POSITIONS_MAX: usize = 256;
 
