@@ -257,7 +257,12 @@ fn check_takeovers(replies: &'static [ResumeReply], completes: bool) {
         cluster.kill("node-0");
     });
     if !completes {
-        assert_eq!(cluster.metric("node-1", "shoal_store_objects"), 0.0);
+        // A wrong digest leaves its record, which has no body.
+        let records = replies.iter().filter(|it| matches!(it, ResumeReply::WrongDigest)).count();
+        assert_eq!(cluster.metric("node-1", "shoal_store_objects"), records as f64);
+        until("no body is stored", DEADLINE, || {
+            (cluster.metric("node-1", "shoal_store_bytes") < CHUNK as f64).then_some(())
+        });
     }
     for (number, resume) in replies.iter().enumerate() {
         // A new client gets the origin's current version.

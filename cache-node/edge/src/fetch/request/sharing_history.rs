@@ -40,12 +40,26 @@ pub(crate) enum Sharing {
     Shared,
 }
 
+/// Where a user has got another response than a guest.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) enum UserScope {
+    Key(ObjectKey),
+    /// At any key of the site with this hash of its name.
+    Site([u8; 32]),
+}
+
+impl UserScope {
+    pub(crate) fn from_site(name: &str) -> Self {
+        Self::Site(blake3::hash(name.as_bytes()).into())
+    }
+}
+
 /// The last response of each key.
 #[derive(Default)]
 pub(crate) struct SharingHistory {
     last: Generations<ObjectKey, (Sharing, u64), KEYS_MAX>,
-    /// The users who got another response than a guest, for a key or for any, and until when that counts.
-    unlike_guests: Generations<(Option<ObjectKey>, Option<UserHash>), u64, KEYS_MAX>,
+    /// The users who got another response than a guest, and until when that counts.
+    unlike_guests: Generations<(UserScope, Option<UserHash>), u64, KEYS_MAX>,
 }
 
 impl SharingHistory {
@@ -68,23 +82,24 @@ impl SharingHistory {
     pub(crate) fn record_unlike_guests(
         &mut self,
         now_ms: u64,
+        site: &str,
         key: ObjectKey,
         user: Option<UserHash>,
     ) {
         self.unlike_guests.sweep(|until_ms| now_ms < *until_ms);
-        for key in [Some(key), None] {
-            self.unlike_guests.insert((key, user), now_ms + UNLIKE_GUESTS_MS);
+        for scope in [UserScope::Key(key), UserScope::from_site(site)] {
+            self.unlike_guests.insert((scope, user), now_ms + UNLIKE_GUESTS_MS);
         }
     }
 
-    /// Whether this user has recently got another response than a guest; without a `key`, for any.
+    /// Whether this user has recently got another response than a guest.
     pub(crate) fn is_unlike_guests(
         &self,
         now_ms: u64,
-        key: Option<ObjectKey>,
+        scope: UserScope,
         user: Option<UserHash>,
     ) -> bool {
-        self.unlike_guests.get(&(key, user)).is_some_and(|until_ms| now_ms < *until_ms)
+        self.unlike_guests.get(&(scope, user)).is_some_and(|until_ms| now_ms < *until_ms)
     }
 
     /// Forgets a key once its response is stored.

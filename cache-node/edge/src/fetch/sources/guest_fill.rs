@@ -25,7 +25,6 @@ use shoal_http::caching::fill_note::{FillNote, is_declared_public};
 use shoal_http::caching::freshness::freshness;
 use shoal_http::caching::serve::is_ever_fresh;
 use shoal_http::message::resume::is_transient;
-use shoal_proto::ObjectKey;
 use shoal_proto::wire::v1::follow_failed::Reason;
 
 use super::from_origin::{OriginFill, pass_response};
@@ -36,7 +35,7 @@ use crate::fetch::flights::job::FlightStep;
 use crate::fetch::heap::on_heap;
 use crate::fetch::request::classified::ClassifiedResponse;
 use crate::fetch::request::own_url::is_redirect;
-use crate::fetch::request::sharing_history::Sharing;
+use crate::fetch::request::sharing_history::{Sharing, UserScope};
 use crate::fetch::request::types::FetchError;
 use crate::origin::OriginError;
 
@@ -121,13 +120,15 @@ impl OriginFill<'_> {
         let is_conditional_range =
             request.range.is_some() && allows_not_modified(&request.conditions);
         let seems_personal = (1..LOGIN_REQUESTS_BEFORE_GUEST).contains(&earlier_requests)
-            && self.is_unlike_guests(None);
-        !is_conditional_range && !seems_personal && !self.is_unlike_guests(Some(request.key))
+            && self.is_unlike_guests(UserScope::from_site(request.site.name()));
+        !is_conditional_range
+            && !seems_personal
+            && !self.is_unlike_guests(UserScope::Key(request.key))
     }
 
-    fn is_unlike_guests(&self, key: Option<ObjectKey>) -> bool {
+    fn is_unlike_guests(&self, scope: UserScope) -> bool {
         let user = self.job.request.user();
-        self.job.inner.recent.lock().is_unlike_guests(clock::unix_ms(), key, user)
+        self.job.inner.recent.lock().is_unlike_guests(clock::unix_ms(), scope, user)
     }
 
     /// Leaves a note if only its credentials keep the client's `own` response from being shared.
@@ -149,7 +150,7 @@ impl OriginFill<'_> {
         let expected =
             FillNote::expect_like(secret, &request.site, &credentials, own.response.head());
         let note = match guest {
-            None if self.is_unlike_guests(Some(request.key)) => FillNote::NONE,
+            None if self.is_unlike_guests(UserScope::Key(request.key)) => FillNote::NONE,
             None => expected,
             Some(GuestMismatch::Failed) => return FillNote::NONE,
             // The note was about an earlier version, or another coding.
@@ -160,7 +161,8 @@ impl OriginFill<'_> {
             }
             Some(GuestMismatch::Unshared | GuestMismatch::Other(..)) => {
                 let mut recent = self.job.inner.recent.lock();
-                recent.record_unlike_guests(clock::unix_ms(), request.key, request.user());
+                let site = request.site.name();
+                recent.record_unlike_guests(clock::unix_ms(), site, request.key, request.user());
                 FillNote::NONE
             }
         };
