@@ -212,7 +212,8 @@ impl DrainWorker {
         if tokio::time::timeout(self.stalled_after, view.wait_for(known)).await.is_err() {
             self.status_sender.send_modify(|status| {
                 let why = "no super-node has acknowledged the drain yet";
-                (status.stalled, status.why) = (true, why.to_owned());
+                status.stalled = true;
+                status.why = why.to_owned();
             });
             let _ = view.wait_for(known).await;
             self.parts.handoff.begin();
@@ -241,7 +242,8 @@ impl DrainWorker {
                     let why = "every object has reached a remaining node: this one may be stopped";
                     "drained".clone_into(&mut status.state);
                     why.clone_into(&mut status.why);
-                    (status.objects_left, status.stalled) = (0, false);
+                    status.objects_left = 0;
+                    status.stalled = false;
                 });
                 self.parts.metrics.objects_left.set(0);
                 while is_current() && self.find_unfinished().is_none() {
@@ -292,7 +294,8 @@ impl DrainWorker {
                 let left = handoff.store.usage().objects.saturating_sub(safe) as u64;
                 metrics.objects_left.set(i64::try_from(left).unwrap_or(i64::MAX));
                 status_sender.send_modify(|status| {
-                    (status.objects_left, status.stalled) = (left, handoff.idle() > *stalled_after);
+                    status.objects_left = left;
+                    status.stalled = handoff.idle() > *stalled_after;
                     why.clone_into(&mut status.why);
                 });
             }

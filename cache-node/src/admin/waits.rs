@@ -82,7 +82,8 @@ impl Waits {
             if count > 0.0 && left <= count {
                 return Some(floor + (top - floor) * left / count);
             }
-            (left, floor) = (left - count, *top);
+            left -= count;
+            floor = *top;
         }
         // Above the last bound.
         (all > 0).then_some(floor)

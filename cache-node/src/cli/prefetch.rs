@@ -268,7 +268,8 @@ impl PrefetchArgs {
             }
             let now = (report.done + report.failed, report.bytes, report.ready_bytes);
             if now != last {
-                (last, progressed_at) = (now, clock::monotonic());
+                last = now;
+                progressed_at = clock::monotonic();
             }
             if clock::since(progressed_at) >= self.control.timeout {
                 return Err(CliError::run(format!(

@@ -59,7 +59,8 @@ pub(crate) async fn repair(
         let mut copied_bytes = 0;
         let count = |_: &HandoffRunner, progress| {
             if let HandoffProgress::Safe { copied_bytes: Some(bytes) } = progress {
-                (copies, copied_bytes) = (copies + 1, copied_bytes + bytes);
+                copies += 1;
+                copied_bytes += bytes;
                 metrics.objects.inc();
                 metrics.bytes.inc_by(bytes);
             }

@@ -61,7 +61,8 @@ impl PinKeeper {
             }
             let candidates = self.list_candidates();
             if self.needs_audit.swap(false, Ordering::Relaxed) || candidates != known {
-                (known, pause) = (candidates, AUDIT_PAUSE_MIN);
+                known = candidates;
+                pause = AUDIT_PAUSE_MIN;
             }
             if clock::since(last_audit) < pause {
                 continue;

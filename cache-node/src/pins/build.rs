@@ -144,7 +144,8 @@ impl PinKeeper {
                 && let reserved = request.bytes.unwrap_or(ASSUMED_BYTES)
                 && (begun == 0 || bytes.saturating_add(reserved) <= bytes_max)
             {
-                (begun, bytes) = (begun + 1, bytes + reserved);
+                begun += 1;
+                bytes += reserved;
                 running
                     .push(async move { (begun, reserved, self.capture(context, request).await) });
             }

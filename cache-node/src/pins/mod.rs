@@ -288,7 +288,8 @@ impl PinKeeper {
             {
                 tracing::warn!(%error, "the list of pins was not saved");
             }
-            (pause, was_saved) = (TICK.max(clock::since(begun) * SAVE_PAUSE_FACTOR), saved.is_ok());
+            pause = TICK.max(clock::since(begun) * SAVE_PAUSE_FACTOR);
+            was_saved = saved.is_ok();
         }
     }
 

@@ -78,7 +78,8 @@ impl PinKeeper {
             self.is_handed_off.store(is_handed_off, Ordering::Relaxed);
             due_after =
                 if is_draining && !is_handed_off { DRAIN_RETRY_INTERVAL } else { PASS_INTERVAL };
-            (known, last_pass) = (nodes, clock::monotonic());
+            known = nodes;
+            last_pass = clock::monotonic();
         }
     }
 
@@ -175,7 +176,8 @@ impl PinKeeper {
         let protection = self.protection.lock().await;
         let (mut bytes, mut objects) = self.parts.store.protected_usage();
         for length in protection.captured.values().flat_map(HashMap::values) {
-            (bytes, objects) = (bytes.saturating_sub(*length), objects.saturating_sub(1));
+            bytes = bytes.saturating_sub(*length);
+            objects = objects.saturating_sub(1);
         }
         self.is_within_quota(bytes, objects)
     }

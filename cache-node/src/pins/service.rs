@@ -118,7 +118,8 @@ impl PinKeeper {
                 () if !directory.is_pinned(key, *object) => KeepAnswer::Pending,
                 () if store.is_protected(key, *object) => KeepAnswer::Kept,
                 () if accepts_writes && self.is_within_quota(bytes + pinned.bytes, count + 1) => {
-                    (bytes, count) = (bytes + pinned.bytes, count + 1);
+                    bytes += pinned.bytes;
+                    count += 1;
                     let is_here = store.holding(key) == Some((*object, None));
                     arrived.extend(is_here.then_some((*key, *object)));
                     KeepAnswer::Wanted

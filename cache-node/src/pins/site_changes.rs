@@ -47,7 +47,8 @@ impl PinCalls {
             ticks = REVISIT_TICKS.min(ticks + 1);
             let is_due = ticks == REVISIT_TICKS || !Arc::ptr_eq(&sites, &known);
             if is_due && directory.has_pins() && directory.has_session_lease() {
-                (known, ticks) = (sites, 0);
+                known = sites;
+                ticks = 0;
                 self.check_audited_pins(&mut checked).await;
             }
         }

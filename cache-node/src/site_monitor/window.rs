@@ -89,7 +89,8 @@ impl SiteWindow {
         self.quiet_steps = self.quiet_steps.saturating_sub(1);
         match (self.is_failing, figures.origin_state) {
             (true, OriginCondition::Ok) => {
-                (self.is_failing, self.quiet_steps) = (false, SAMPLES_MAX);
+                self.is_failing = false;
+                self.quiet_steps = SAMPLES_MAX;
                 return Some(SiteHealthEvent::OriginRecovered);
             }
             (false, OriginCondition::Failing) => self.is_failing = true,

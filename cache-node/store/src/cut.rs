@@ -47,7 +47,8 @@ pub(super) fn plan(
     for chunk in (0..chunks).rev().filter(|chunk| !absent.is_some_and(|it| it.has(*chunk))) {
         let bytes = charge::for_piece(chunk_length(length, chunk_size, chunk));
         if freed_bytes < step_bytes {
-            (first, freed_bytes) = (chunk, freed_bytes + bytes);
+            first = chunk;
+            freed_bytes += bytes;
         } else {
             left_bytes += bytes;
         }

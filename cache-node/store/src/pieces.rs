@@ -166,7 +166,8 @@ impl StoredObject {
             .map(|entry| entry.bytes());
         let charge_bytes = here.ok_or(StoreError::NotFound { key })? + growth.bytes();
         shared.disk.catalog.update(&key, None, |record| {
-            (record.absent, record.charge_bytes) = (absent.bits_with(chunk), charge_bytes);
+            record.absent = absent.bits_with(chunk);
+            record.charge_bytes = charge_bytes;
         })?;
         self.body.grow(growth.bytes());
         let mut table = write(&shared.table);

@@ -325,7 +325,8 @@ impl StoreState {
         let catalog = &self.disk.catalog;
         let noted = catalog.note_change(file).and_then(|()| {
             catalog.update(&key, None, |record| {
-                (record.absent, record.charge_bytes) = (absent.bits(), charge_bytes);
+                record.absent = absent.bits();
+                record.charge_bytes = charge_bytes;
             })
         });
         self.report_loss(key, object_id);

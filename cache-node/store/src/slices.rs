@@ -54,7 +54,8 @@ impl Slices {
         let end = chunk.len().min((from / SLICE_BYTES + 1) * SLICE_BYTES);
         let slice = Bytes::copy_from_slice(&chunk[from..end]);
         if self.chunk != index || self.hashes.is_empty() {
-            (self.chunk, self.length) = (index, chunk.len());
+            self.chunk = index;
+            self.length = chunk.len();
             let hash = move || chunk.chunks(SLICE_BYTES).map(ChunkHash::from_chunk).collect();
             self.hashes = tasks::blocking("store-slices", hash).await?;
         }

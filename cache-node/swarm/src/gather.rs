@@ -127,7 +127,8 @@ impl Gatherer {
         let object = manifest.object_id();
         let mut run =
             GatherRun::new(self, live, ChunkTarget { key, object: Some(object), growth: 0 });
-        (run.manifest, run.pace) = (Some(manifest.clone()), pace);
+        run.manifest = Some(manifest.clone());
+        run.pace = pace;
         holders.iter().for_each(|holder| run.add_peer(holder, false));
         run.set_known_chunks(manifest.chunk_count(), true);
         let first_holder = if manifest.chunk_count() > 1 { holders.first() } else { None };

@@ -37,7 +37,8 @@ pub(crate) fn resolve_prefix(request: &WireRequest) -> Option<WireRequest> {
 /// The exchange as the history records it.
 pub(crate) fn resolve_exchange(mut exchange: ClientExchange) -> ClientExchange {
     if let Some(request) = resolve_prefix(&exchange.request) {
-        (exchange.request, exchange.visit.user) = (request, User::Anonymous);
+        exchange.request = request;
+        exchange.visit.user = User::Anonymous;
     }
     exchange
 }

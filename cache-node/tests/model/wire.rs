@@ -164,7 +164,8 @@ impl WireResponse {
             (None, None) => false,
         };
         if unchanged {
-            (self.status, self.body) = (304, Bytes::new());
+            self.status = 304;
+            self.body = Bytes::new();
         }
         self
     }
@@ -189,7 +190,8 @@ impl WireResponse {
         if start >= end {
             return Self::new(416, "").with("content-range", format!("bytes */{length}"));
         }
-        (self.status, self.body) = (206, self.body.slice(start..end));
+        self.status = 206;
+        self.body = self.body.slice(start..end);
         self.with("content-range", format!("bytes {start}-{}/{length}", end - 1))
     }
 }

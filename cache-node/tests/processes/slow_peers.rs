@@ -36,7 +36,8 @@ fn answer(request: &ScriptedRequest, out: &mut TcpStream) -> io::Result<AfterRep
     let mut tag = 1;
     if request.target.starts_with("/changing") && request.earlier_requests > 0 {
         whole.reverse();
-        (range, tag) = (None, 2);
+        range = None;
+        tag = 2;
     }
     let end = whole.len() - 1;
     let (first, last) = range.map_or((0, end), |(first, last)| (first, last.min(end)));

@@ -146,7 +146,8 @@ impl<S, F> BenchReport<S, F> {
     /// The parts of the human-readable report that all benchmarks share.
     pub(crate) fn base_sheet(&self, title: &str, setting: String) -> Sheet<'_> {
         let mut sheet = Sheet::new(title, &self.environment, self.made_at_unix_ms);
-        (sheet.setting, sheet.interrupted) = (setting, self.interrupted);
+        sheet.setting = setting;
+        sheet.interrupted = self.interrupted;
         sheet.verdict = match (self.targets.is_empty(), self.ok) {
             (true, _) => None,
             (false, true) => Some((true, "All measured figures meet their targets")),

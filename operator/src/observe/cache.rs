@@ -124,7 +124,8 @@ impl PodWatch {
             match event {
                 // A list contains all earlier writes, even to pods that no longer exist.
                 Ok(Event::Init) => {
-                    (listed, version) = (HashMap::new(), self.written.load(Ordering::Relaxed));
+                    listed = HashMap::new();
+                    version = self.written.load(Ordering::Relaxed);
                 }
                 Ok(Event::InitApply(pod)) => {
                     version = version.max(resource_version(&pod));

@@ -55,7 +55,8 @@ pub(super) async fn find_problem(
     }
     let nodes: SettledNodes<'_> =
         pods.values().filter_map(|pod| find_settled(pod, now_s)).collect();
-    (check.at_s, check.generation) = (now_s, generation);
+    check.at_s = now_s;
+    check.generation = generation;
     check.run(context, options, &nodes, caller).await;
     let problem = check.problem.clone();
     context.with_pool_memory(pool, |memory| memory.mirror_check = check);

@@ -181,7 +181,8 @@ fn record_pin(status: &mut PinStatus, stored: Option<&PinResponse>) -> Condition
     let counted = if pin.state == "building" { &absent } else { pin };
     let whole = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
     status.resolved.clone_from(&pin.resolved);
-    (status.objects, status.bytes) = (whole(counted.objects), whole(counted.bytes));
+    status.objects = whole(counted.objects);
+    status.bytes = whole(counted.bytes);
     status.copies = whole(pin.copies_present);
     if let Some(accepted) = status.last_request.as_mut().filter(|last| last.error.is_none()) {
         accepted.lacks_room = pin.lacks_room;

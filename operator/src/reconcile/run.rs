@@ -204,8 +204,10 @@ fn record_prefetch_progress(
 ) -> ConditionUpdate {
     let whole = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
     status.run_id = status.run_id.take().or(Some(run.id).filter(|id| !id.is_empty()));
-    (status.total, status.done) = (whole(run.total), whole(run.done));
-    (status.failed, status.bytes) = (whole(run.failed), whole(run.bytes));
+    status.total = whole(run.total);
+    status.done = whole(run.done);
+    status.failed = whole(run.failed);
+    status.bytes = whole(run.bytes);
     let text = |failure: &Value| {
         let field = |key: &str| failure[key].as_str().unwrap_or_default();
         // Nodes of earlier releases report whole URLs.

@@ -33,7 +33,9 @@ impl Platform {
         if let Some(security) = spec.security_context.as_mut()
             && self.assigns_users
         {
-            (security.run_as_user, security.run_as_group, security.fs_group) = (None, None, None);
+            security.run_as_user = None;
+            security.run_as_group = None;
+            security.fs_group = None;
         }
         if self.ipv6 || self.dual_stack {
             for container in spec.containers.iter_mut() {

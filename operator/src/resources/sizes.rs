@@ -161,7 +161,8 @@ pub(super) fn canonical(size: &Quantity) -> Quantity {
     let mut number = parse_bytes(&size.0);
     let mut power = 0;
     while number > 0 && number.is_multiple_of(base) && power + 1 < units.len() {
-        (number, power) = (number / base, power + 1);
+        number /= base;
+        power += 1;
     }
     Quantity(format!("{number}{}", units[power]))
 }

@@ -237,7 +237,8 @@ fn the_only_node_never_waits_in_a_drain() {
     assert_eq!(list_ready_ops(&nodes, &machines, 2), []);
     machines.has_other_pods = true;
     assert_eq!(list_ready_ops(&nodes, &machines, 1), []);
-    (machines.has_other_pods, machines.has_sole_keeper) = (false, true);
+    machines.has_other_pods = false;
+    machines.has_sole_keeper = true;
     assert_eq!(list_ready_ops(&nodes, &machines, 1), []);
 }
 

@@ -112,7 +112,8 @@ impl PoolModel {
             if pod.down > 0 {
                 pod.down -= 1;
                 // The restarted process has forgotten the drain request.
-                (pod.since, pod.draining) = (now, false);
+                pod.since = now;
+                pod.draining = false;
             } else if pod.runs() && pod.draining && !pod.stuck && others > 0 {
                 real.last_copies /= 3;
             } else if pod.runs() && !pod.draining {
@@ -154,18 +155,21 @@ impl PoolModel {
                 }
                 // The new pod has the secrets of the current cluster.
                 let stranded = real.stranded;
-                (real.pod, real.earlier) = (Some(ModelNodePod { stranded, ..pod }), false);
+                real.pod = Some(ModelNodePod { stranded, ..pod });
+                real.earlier = false;
             }
             Op::DrainNode { node } => {
                 let real = self.node(node)?;
                 let earlier = real.earlier;
                 if let Some(pod) = &mut real.pod {
-                    (pod.leaving, pod.draining) = (true, pod.runs() && !earlier);
+                    pod.leaving = true;
+                    pod.draining = pod.runs() && !earlier;
                 }
             }
             Op::KeepNode { node } => {
                 if let Some(pod) = &mut self.node(node)?.pod {
-                    (pod.leaving, pod.draining) = (false, false);
+                    pod.leaving = false;
+                    pod.draining = false;
                 }
             }
             Op::DeletePod { member } if self.volumes => self.node(member)?.pod = None,

@@ -71,7 +71,8 @@ impl ViewChanges {
         let mut next = view.clone();
         if newer {
             next.leader = Some(NodeId(last.leader_node_id)).filter(|id| id.0 != 0);
-            (next.epoch, next.term) = (last.epoch, last.term);
+            next.epoch = last.epoch;
+            next.term = last.term;
         }
         let mut members = if position >= self.position {
             merge(&view.members, parts)?

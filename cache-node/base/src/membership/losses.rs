@@ -47,7 +47,8 @@ impl LossDetector {
                     *seen = Presence::DownSince(now);
                 }
                 Presence::DownSince(since) if now.saturating_sub(since) >= self.timeout => {
-                    (lost, *seen) = (lost + 1, Presence::Lost);
+                    lost += 1;
+                    *seen = Presence::Lost;
                 }
                 _ => {}
             }

@@ -80,7 +80,8 @@ impl ModeTracker {
     pub fn observe(&mut self, now_ms: u64, unix_ms: u64, observation: TierObservation) -> bool {
         let (mode, why) = observation.mode();
         if mode == self.shown.mode {
-            (self.other, self.shown.why) = (None, why);
+            self.other = None;
+            self.shown.why = why;
             return false;
         }
         let since = match self.other {

@@ -296,7 +296,9 @@ impl PlainClient {
             self.is_idle = idle >= self.park_after;
             let next = if self.is_idle { idle + self.head_max } else { self.park_after };
             if self.is_idle {
-                (self.read, self.lines, self.out) = (BytesMut::new(), None, Vec::new());
+                self.read = BytesMut::new();
+                self.lines = None;
+                self.out = Vec::new();
             }
             self.timer.as_mut().reset((self.since + next.min(self.idle_max)).into());
         }

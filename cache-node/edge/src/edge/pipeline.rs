@@ -384,7 +384,8 @@ async fn read(edge: &Edge, request: FetchRequest) -> fetch::Result<Fetched> {
     }
     // The part holds a permit of the budget.
     drop(fetched);
-    (whole.range, whole.interims) = (None, None);
+    whole.range = None;
+    whole.interims = None;
     for name in [RANGE, IF_RANGE] {
         whole.conditions.remove(name);
     }

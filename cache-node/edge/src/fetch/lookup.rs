@@ -170,7 +170,8 @@ impl Fetcher {
                 ReadState::Check(other) => {
                     match self.inner.variant_key(&url, other.head(), request) {
                         Some(variant) => {
-                            (request.key, request.variant_of) = (variant, Some(url));
+                            request.key = variant;
+                            request.variant_of = Some(url);
                             has_waited = false;
                             ReadState::LookUp
                         }

@@ -133,7 +133,8 @@ impl OriginClient {
         let mut response = self.send(site, head).await?;
         let is_current = response.status == StatusCode::OK
             && conditional::is_not_modified(&request.headers, &response.headers);
-        (response.status, response.length) = (StatusCode::NOT_MODIFIED, None);
+        response.status = StatusCode::NOT_MODIFIED;
+        response.length = None;
         Ok(is_current.then_some(response))
     }
 }

@@ -67,7 +67,8 @@ impl OriginClient {
         });
         if slots.limit != limit {
             // Running requests finish under the old limit.
-            (slots.limit, slots.awaiting_head) = (limit, semaphore(limit as usize));
+            slots.limit = limit;
+            slots.awaiting_head = semaphore(limit as usize);
         }
         slots.clone()
     }

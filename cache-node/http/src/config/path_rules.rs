@@ -32,7 +32,8 @@ impl PathConfig {
         if let Some(origin) = rule.origin.take() {
             site.origin = origin;
             site.more_origins.clear();
-            (site.origin_path, site.origin_host) = (None, None);
+            site.origin_path = None;
+            site.origin_host = None;
             site.credentials = CredentialsConfig::default();
             site.origin_tls = site.origin_tls.for_other_hosts();
             site.request_headers.set.clear();

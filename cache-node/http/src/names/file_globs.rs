@@ -13,12 +13,15 @@ fn matches_with_sets(mut glob: &str, mut path: &str) -> bool {
     let mut star = None;
     while let Some(next) = path.chars().next() {
         if let Some(rest) = glob.strip_prefix('*') {
-            (glob, star) = (rest, Some((rest, path.chars())));
+            glob = rest;
+            star = Some((rest, path.chars()));
         } else if let Some(rest) = match_character(glob, next) {
-            (glob, path) = (rest, &path[next.len_utf8()..]);
+            glob = rest;
+            path = &path[next.len_utf8()..];
         } else if let Some((rest, untaken)) = &mut star {
             untaken.next();
-            (glob, path) = (*rest, untaken.as_str());
+            glob = *rest;
+            path = untaken.as_str();
         } else {
             return false;
         }

@@ -75,7 +75,8 @@ impl Expander {
             }
             match (name.as_str(), tag.is_end) {
                 ("urlset" | "sitemapindex", false) => {
-                    (open_roots, has_root) = (open_roots + 1, true);
+                    open_roots += 1;
+                    has_root = true;
                     is_index = name == "sitemapindex";
                 }
                 ("urlset" | "sitemapindex", true) => open_roots = open_roots.saturating_sub(1),

@@ -81,7 +81,8 @@ pub(super) fn read_tags(document: &str) -> impl Iterator<Item = XmlTag> {
     let mut reader = Reader::from_str(document);
     let config = reader.config_mut();
     config.expand_empty_elements = true;
-    (config.check_end_names, config.allow_unmatched_ends) = (false, true);
+    config.check_end_names = false;
+    config.allow_unmatched_ends = true;
     // Many generators do not escape the `&` of a query.
     config.allow_dangling_amp = true;
     let mut open = 0_usize;

@@ -15,10 +15,12 @@ pub(crate) fn glob_matches_by(glob: &[u8], text: &[u8], equals: impl Fn(&u8, &u8
             star = Some((at, seen));
             at += 1;
         } else if glob.get(at).is_some_and(|byte| equals(byte, &text[seen])) {
-            (at, seen) = (at + 1, seen + 1);
+            at += 1;
+            seen += 1;
         } else if let Some((back, from)) = star {
             star = Some((back, from + 1));
-            (at, seen) = (back + 1, from + 1);
+            at = back + 1;
+            seen = from + 1;
         } else {
             return false;
         }

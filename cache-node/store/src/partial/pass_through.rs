@@ -177,7 +177,8 @@ impl PassThrough {
             // The expected readers and the followers did not arrive in time.
             let mut window = lock(&self.window);
             window.expected = 0;
-            (window.has_followers, window.ignores_followers) = (false, true);
+            window.has_followers = false;
+            window.ignores_followers = true;
             if window.readers.is_empty() {
                 return false;
             }

@@ -137,7 +137,8 @@ async fn older_record_for_a_reused_slot_is_dropped() {
     let new = put(&store, 2, PACKED).await;
     let start = new.body.slot().unwrap().blocks().start - 2;
     let overlap = |record: &mut record::ObjectRecord| {
-        (record.slot, record.stored_ms) = (record::Slot::new(start, record.length), 1);
+        record.slot = record::Slot::new(start, record.length);
+        record.stored_ms = 1;
     };
     store.shared.disk.catalog.update(&key(1), None, overlap).unwrap();
     store.close().await;

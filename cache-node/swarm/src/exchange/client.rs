@@ -195,7 +195,8 @@ impl ExchangeClient {
         let pause = if is_earlier { EARLIER_RELEASE_PAUSE } else { FAILURE_PAUSE };
         let mut nodes = self.nodes.lock();
         let lanes = nodes.entry(node.id).or_default();
-        (lanes.paused_until, lanes.idle) = (Some(clock::monotonic() + pause), Vec::new());
+        lanes.paused_until = Some(clock::monotonic() + pause);
+        lanes.idle = Vec::new();
     }
 
     /// `None` if gRPC must carry the call.

@@ -54,7 +54,8 @@ impl PieceSchedule {
 
     /// Records a piece that was sent.
     pub(super) fn record_piece(&mut self, bytes: usize) {
-        (self.sent, self.due_ms) = (self.sent + bytes, None);
+        self.sent += bytes;
+        self.due_ms = None;
     }
 
     /// Moves on to the following chunk. Returns the offset from which the completed chunk is sent

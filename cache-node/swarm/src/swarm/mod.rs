@@ -366,7 +366,8 @@ impl Swarm {
         let gap_us = now_ms.saturating_sub(self.arrived_ms).min(GAP_MS_MAX) * 1_000;
         let first = self.gap_us == 0;
         self.gap_us = if first { GAP_FIRST_US } else { (self.gap_us * 15 + gap_us) / 16 }.max(1);
-        (self.progress_ms, self.arrived_ms) = (now_ms, now_ms);
+        self.progress_ms = now_ms;
+        self.arrived_ms = now_ms;
     }
 
     fn on_end(
@@ -447,7 +448,8 @@ impl Swarm {
             let expected_ms = peer.expected_ms();
             let since_ms = request.since_ms.max(peer.delivered_ms);
             if now_ms >= since_ms + slow_ms.max(expected_ms.saturating_mul(SLOW_TIMES)) {
-                (request.slow, peer.was_slow) = (true, true);
+                request.slow = true;
+                peer.was_slow = true;
                 self.slow.extend(&request.left);
             }
         }

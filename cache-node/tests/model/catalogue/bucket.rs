@@ -24,7 +24,8 @@ impl UpstreamBuilder<'_> {
         let groups = [self.add_private_group(), self.add_group(others)];
         for ((target, content), group) in targets.into_iter().zip(["data", "notes"]).zip(groups) {
             let mut object = Resource::new(target, content, group);
-            (object.length, object.denial) = (self.pick_length(), Denial::Status(403));
+            object.length = self.pick_length();
+            object.denial = Denial::Status(403);
             object.cache_control = self.rng.pick(&["", "", "max-age=600", "max-age=1"]);
             let minio = if by_origin { 40 } else { 0 };
             self.add(

@@ -28,7 +28,8 @@ impl UpstreamBuilder<'_> {
             self.set("links = [\"{store:port}\"]");
             index.quirks.push(LinksToStore);
             let mut linked = Resource::new("/files/{run}/a.whl", "linked", public);
-            (linked.host, linked.length) = (MockHost::Store, self.pick_length());
+            linked.host = MockHost::Store;
+            linked.length = self.pick_length();
             self.add(linked, &[(100, Immutable)]);
         }
         self.add(

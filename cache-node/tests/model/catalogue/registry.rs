@@ -84,7 +84,8 @@ impl UpstreamBuilder<'_> {
         // sites have a token.
         if self.scenario.sets("credentials.secret") && self.rng.chance(60) {
             layer.delivery = self.rng.pick(&[Delivery::Relative, Delivery::Absolute]);
-            (layer.validator, layer.denial) = (Validator::Strong, Denial::Status(401));
+            layer.validator = Validator::Strong;
+            layer.denial = Denial::Status(401);
         }
         let redirects = usize::from(layer.delivery != Delivery::Direct);
         let possible = [

@@ -133,7 +133,8 @@ impl UpstreamBuilder<'_> {
         let public = self.add_group(&User::ALL);
         let mut object =
             Resource::new("/team{run}/app.git/info/lfs/objects/{digest}", "object", private);
-        (object.length, object.quirks) = (self.pick_length(), vec![Immutable]);
+        object.length = self.pick_length();
+        object.quirks = vec![Immutable];
         object.cache_control = self.rng.pick(&["", "private", "private, max-age=600"]);
         let mut echo = Resource::new("/uploads{run}/lfs/objects/{digest}", "echo", public);
         echo.length = self.rng.pick(&[object.length, object.length, 300]);

@@ -139,7 +139,9 @@ impl PlanWriter {
     fn add_static_page(&mut self, caching: &'static str) -> usize {
         let index = self.add_page(Everybody);
         let page = &mut self.plan.pages[index];
-        (page.caching, page.sets_cookie, page.varies) = ([caching; 2], false, false);
+        page.caching = [caching; 2];
+        page.sets_cookie = false;
+        page.varies = false;
         index
     }
 
@@ -270,7 +272,9 @@ impl PlanWriter {
         self.add_visit(0, read.clone());
         self.add_step(0, SiteStep::Update(page));
         if self.rng.chance(30) {
-            (purge.person, purge.method, purge.headers) = (Bob, "PURGE", Vec::new());
+            purge.person = Bob;
+            purge.method = "PURGE";
+            purge.headers = Vec::new();
             self.add_visit(0, purge);
         } else {
             self.add_step(0, SiteStep::Purge(purge));
@@ -315,7 +319,8 @@ impl PlanWriter {
             let dialect = self.plan.dialect;
             match self.rng.below(6) {
                 0 => {
-                    (visit.signed, visit.approach) = (SignedScope::OtherSite, Approach::Proxy);
+                    visit.signed = SignedScope::OtherSite;
+                    visit.approach = Approach::Proxy;
                     visit.oddities.push(Oddity::Line("x-forwarded-host: neighbour.test"));
                 }
                 1..=2 => {
@@ -366,7 +371,9 @@ impl PlanWriter {
         let [manifest, by_digest, _, layer, text] = formats.map(|it| {
             let index = self.add_page(Network);
             let page = &mut self.plan.pages[index];
-            (page.format, page.validator, page.denial) = (it, PageValidator::Strong, 403);
+            page.format = it;
+            page.validator = PageValidator::Strong;
+            page.denial = 403;
             page.caching =
                 [self.rng.pick(&["private, max-age=600", "private, max-age=600", ""]); 2];
             index
@@ -436,8 +443,10 @@ impl PlanWriter {
     fn add_sitemap(&mut self) {
         let sitemap = self.add_static_page("");
         let page = &mut self.plan.pages[sitemap];
-        (page.format, page.name) = (PageFormat::Sitemap, "sitemap.xml");
-        (page.directory, page.validator) = ("docs", PageValidator::Strong);
+        page.format = PageFormat::Sitemap;
+        page.name = "sitemap.xml";
+        page.directory = "docs";
+        page.validator = PageValidator::Strong;
         let routed = self.add_page(EachUser);
         self.plan.pages[routed].directory = "api";
         let own = self.add_page(EachLogin);
@@ -457,7 +466,8 @@ impl PlanWriter {
         let document = self.add_page(EachGuest);
         // A pin keeps JSON documents that the cache would not store.
         let page = &mut self.plan.pages[document];
-        (page.name, page.validator) = ("a.json", PageValidator::Missing);
+        page.name = "a.json";
+        page.validator = PageValidator::Missing;
         for page in [any, document] {
             self.add_step(0, SiteStep::Pin { page, parameter: "" });
             let first = PageVisit { headers: Vec::new(), ..self.draw_visit(Guest, page) };

@@ -269,7 +269,8 @@ fn build_image(name: &str, shape: ImageShape, version: usize) -> ContentVersion 
         let mut index =
             image.put_index(&[&top.descriptor, &arm.descriptor, &attestation.descriptor]);
         index.paths.extend(top.paths);
-        (top, other_paths) = (index, [arm.paths, attestation.paths].concat());
+        top = index;
+        other_paths = [arm.paths, attestation.paths].concat();
     }
     let tag = image.link("manifests/1", &top);
     let signature_paths = image.sign(&top.descriptor, shape.signature);

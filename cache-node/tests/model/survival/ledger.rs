@@ -151,7 +151,8 @@ impl<'a> Ledger<'a> {
     /// The pin has reported `ready` with all members running, so it has all its copies again.
     pub(super) fn record_ready(&mut self, content: usize) {
         let pin = self.records[content].pin.as_mut().unwrap();
-        (pin.emptied, pin.lacks_layer) = (BTreeSet::new(), false);
+        pin.emptied = BTreeSet::new();
+        pin.lacks_layer = false;
     }
 
     /// A refusal closes a whole pin and a whole repository, but only one path of other content.

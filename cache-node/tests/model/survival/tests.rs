@@ -16,7 +16,8 @@ fn prepare_plan(is_private: bool) -> Plan {
     let mut plan = generate_plan(1);
     assert_eq!(plan.contents[0].kind, ContentKind::Image);
     plan.contents[0].is_private = is_private;
-    (plan.settings.unreachable, plan.settings.remember_s) = ("public", 0);
+    plan.settings.unreachable = "public";
+    plan.settings.remember_s = 0;
     plan
 }
 

@@ -180,7 +180,9 @@ impl PinRecords {
             }
             (Change::Fail(sealed), PinPhase::Building) => {
                 record.set_phase(PinPhase::Failed);
-                (record.pages, record.objects, record.bytes) = (0, 0, 0);
+                record.pages = 0;
+                record.objects = 0;
+                record.bytes = 0;
                 record.sealed_failure = sealed.clone();
                 dropped = Some(known.clone());
             }

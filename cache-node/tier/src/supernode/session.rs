@@ -375,7 +375,8 @@ impl EstablishedSession<'_> {
                 event = next_event(up) => match event? {
                     None => return Ok(()),
                     Some(event) => {
-                        (last_message, self.permit) = (clock::monotonic(), None);
+                        last_message = clock::monotonic();
+                        self.permit = None;
                         self.receive(event).await?;
                         if views.has_changed().unwrap_or_default() {
                             self.send_view(&mut views).await?;

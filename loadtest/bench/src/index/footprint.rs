@@ -128,7 +128,8 @@ async fn wait_until_stable(folder: &Path) {
         tokio::time::sleep(POLL_INTERVAL).await;
         let now = bytes_in(folder);
         if now.abs_diff(last_bytes) > STABLE_TOLERANCE_BYTES {
-            (last_bytes, since) = (now, clock.now());
+            last_bytes = now;
+            since = clock.now();
         }
     }
 }

@@ -86,7 +86,8 @@ pub(super) async fn run_workers(
                     Ok(units) => {
                         tally.latency.record(clock.now() - begun);
                         tally.units += units;
-                        (number, in_a_row) = (next.fetch_add(1, Relaxed), 0);
+                        number = next.fetch_add(1, Relaxed);
+                        in_a_row = 0;
                     }
                     Err(reason) => {
                         tally.failures += 1;

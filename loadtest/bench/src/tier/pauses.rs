@@ -52,7 +52,8 @@ impl ApplyPauses {
             let old = before.at_most_us.get(bound).copied().unwrap_or_default();
             let new = count.saturating_sub(old);
             if new > counted {
-                (longest, counted) = (*bound, new);
+                longest = *bound;
+                counted = new;
             }
         }
         longest.min(self.longest_us)

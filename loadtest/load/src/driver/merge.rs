@@ -72,9 +72,15 @@ pub fn merge(files: &[PathBuf]) -> Result<(RunScenario, LoadOutcome)> {
 
 /// Removes the settings that differ between the processes of one run.
 fn without_process_settings(mut scenario: RunScenario) -> RunScenario {
-    (scenario.load.share, scenario.worker, scenario.workers) = (None, None, None);
-    (scenario.outputs, scenario.sums, scenario.baseline) = (OutputArgs::default(), None, None);
-    (scenario.edges.edge, scenario.edges.edges_file, scenario.follow) = (Vec::new(), None, false);
+    scenario.load.share = None;
+    scenario.worker = None;
+    scenario.workers = None;
+    scenario.outputs = OutputArgs::default();
+    scenario.sums = None;
+    scenario.baseline = None;
+    scenario.edges.edge = Vec::new();
+    scenario.edges.edges_file = None;
+    scenario.follow = false;
     scenario
 }
 

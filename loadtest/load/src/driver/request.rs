@@ -87,7 +87,8 @@ impl LoadRun {
             }
         };
         sample.finished = self.clock.now();
-        (sample.version, sample.failure) = (version.unwrap_or_default(), failure);
+        sample.version = version.unwrap_or_default();
+        sample.failure = failure;
         sample
     }
 

@@ -62,7 +62,8 @@ impl VersionTracker {
     pub(super) fn confirm(&self, object: usize, version: u32) {
         let mut windows = self.windows.lock();
         let window = windows.entry(object).or_default();
-        (window.floor, window.purged) = (version, true);
+        window.floor = version;
+        window.purged = true;
     }
 }
 

@@ -233,8 +233,10 @@ impl RunScenario {
         self.load.check(self.protocol.http2)?;
         if let Some(share) = self.worker {
             // The parent process writes the report.
-            (self.outputs, self.workers) = (OutputArgs::default(), None);
-            (self.load.share, self.sums) = (Some(share), self.worker_sums.take());
+            self.outputs = OutputArgs::default();
+            self.workers = None;
+            self.load.share = Some(share);
+            self.sums = self.worker_sums.take();
         }
         let limits = &mut self.limits;
         limits.stale_max = if self.purges.purge_every.is_some() { limits.stale_max } else { None };

@@ -64,7 +64,8 @@ pub(crate) async fn forward(edge: &Edge, request: &ClientRequest, upload: Client
         Ok(mut response) => {
             if is_preflight {
                 preflight::keep_answer(&mut response.headers);
-                (response.length, response.body) = (Some(0), Box::pin(stream::empty()));
+                response.length = Some(0);
+                response.body = Box::pin(stream::empty());
             }
             let notes = uncached::record_bypass(edge, request, &response);
             notes.add_to(respond::fetched(request, Fetched::Pass(response), forwarded))

@@ -174,7 +174,8 @@ async fn wait_until_unneeded(
             return "leaving";
         }
         if now != seen {
-            (seen, since) = (now, clock::monotonic());
+            seen = now;
+            since = clock::monotonic();
         } else if clock::since(since) >= idle {
             return "idle";
         }

@@ -285,8 +285,10 @@ impl PendingAccessEntry {
         first_byte: Duration,
     ) {
         let entry = &mut self.entry;
-        (entry.status, entry.tier) = (status, tier.name());
-        (entry.cache, entry.request_id) = (cache_status, request_id);
+        entry.status = status;
+        entry.tier = tier.name();
+        entry.cache = cache_status;
+        entry.request_id = request_id;
         entry.first_byte_ms = millis(first_byte);
     }
 

@@ -252,7 +252,8 @@ fn find_end(tail: HeadTail, read: &[u8]) -> Result<usize, HeadTail> {
             (_, None) => return Err(tail),
             (HeadTail::AfterLine | HeadTail::AfterCarriageReturn, Some(b'\n')) => return Ok(at + 1),
             (HeadTail::AfterLine, Some(b'\r')) => {
-                (at, tail) = (at + 1, HeadTail::AfterCarriageReturn)
+                at += 1;
+                tail = HeadTail::AfterCarriageReturn;
             }
             (_, Some(_)) => {
                 at += line_length(&read[at..]);

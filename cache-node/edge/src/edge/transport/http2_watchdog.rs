@@ -57,7 +57,9 @@ impl IdleWatchdog {
         let has_progressed = activity.written.saturating_sub(self.written) >= PROGRESS_BYTES_MIN;
         let waits_for_node = activity.busy && !activity.blocked;
         if has_progressed || waits_for_node || activity.begun != self.begun {
-            (self.written, self.begun, self.since) = (activity.written, activity.begun, now);
+            self.written = activity.written;
+            self.begun = activity.begun;
+            self.since = now;
             return WatchdogAction::Keep;
         }
         let is_stalled = activity.blocked || self.close_requested;
@@ -68,7 +70,8 @@ impl IdleWatchdog {
         if is_stalled {
             return WatchdogAction::Abort;
         }
-        (self.close_requested, self.since) = (true, now);
+        self.close_requested = true;
+        self.since = now;
         WatchdogAction::Close
     }
 }

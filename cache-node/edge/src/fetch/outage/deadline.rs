@@ -110,7 +110,8 @@ impl Fetcher {
             };
             // Another request may have failed meanwhile.
             if is_mirror && next >= UNREACHABLE_AFTER && slow.has_failed_mirror(site, request.key) {
-                (has_failed, limits.give_up) = (true, Some(next));
+                has_failed = true;
+                limits.give_up = Some(next);
             }
             let is_last = limits.give_up.is_some_and(|last| next >= last);
             if is_last && !has_failed {

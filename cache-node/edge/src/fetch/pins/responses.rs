@@ -223,7 +223,8 @@ impl Fetcher {
             return None;
         }
         if let Some((key, object, _)) = header.body {
-            (read.key, head.key) = (key, key);
+            read.key = key;
+            head.key = key;
             if request.method == Method::HEAD && self.is_known(&request.site, key).await {
                 let empty = |_| Box::pin(stream::empty()) as BodyStream;
                 return Some(FetchedObject::new(head.into(), found.tier, found.lookup, empty));

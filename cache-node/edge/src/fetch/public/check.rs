@@ -439,7 +439,8 @@ impl PublicCheck {
             known.all_urls.extend(url.clone().map(|record| (keys.url, record)));
             known.all_scopes.extend(if scope.is_some() { keys.scope } else { None });
             if keys.url == own.url {
-                (known.url, known.scope) = (url, scope);
+                known.url = url;
+                known.scope = scope;
             }
         }
         known

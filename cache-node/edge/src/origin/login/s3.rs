@@ -65,7 +65,8 @@ pub(super) async fn sign(
     body: &[u8],
 ) -> Result<(), String> {
     let (mut signed, ()) = Request::new(()).into_parts();
-    (signed.method, signed.uri) = (head.method().clone(), head.uri().clone());
+    signed.method = head.method().clone();
+    signed.uri = head.uri().clone();
     let headers = head.headers_mut();
     headers.remove(DATE);
     headers.remove(SESSION);

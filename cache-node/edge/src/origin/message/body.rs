@@ -182,7 +182,8 @@ impl Stream for OriginBody {
         let piece = ready!(self.incoming.poll_next_unpin(cx)).transpose();
         let piece = piece.and_then(|piece| self.verify(piece));
         if piece.is_err() {
-            (self.incoming.body, self.left) = (None, None);
+            self.incoming.body = None;
+            self.left = None;
             if self.held.upload.lock().error.is_none() {
                 self.held.metrics.count_broken_body();
             }

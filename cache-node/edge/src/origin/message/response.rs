@@ -86,7 +86,8 @@ impl CheckedResponse {
 
     /// Replaces the body by one of `length` bytes, and returns the previous body.
     pub(crate) fn replace_body(&mut self, body: ReceivedBody, length: Option<u64>) -> ReceivedBody {
-        (self.declared, self.expected) = (length, length);
+        self.declared = length;
+        self.expected = length;
         std::mem::replace(&mut self.incoming, body)
     }
 

@@ -120,7 +120,8 @@ impl OriginHealth {
         self.with(to, |state| {
             let is_due = !state.is_checking && state.checked.is_none_or(|at| now >= at + every);
             if is_due {
-                (state.checked, state.is_checking) = (Some(now), true);
+                state.checked = Some(now);
+                state.is_checking = true;
             }
             is_due
         })

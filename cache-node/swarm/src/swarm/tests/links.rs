@@ -98,7 +98,8 @@ fn fair_share(bytes: f32, limits: &[f32]) -> f32 {
         if count <= limited {
             return share;
         }
-        (share, limited) = ((bytes - taken) / (limits.len() - count) as f32, count);
+        share = (bytes - taken) / (limits.len() - count) as f32;
+        limited = count;
     }
 }
 

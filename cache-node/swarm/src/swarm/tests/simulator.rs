@@ -375,7 +375,8 @@ impl Simulator {
                     self.waiting -= 1;
                 }
                 SwarmAction::Stuck => {
-                    (self.stuck, self.waiting) = (self.stuck + 1, self.waiting - 1);
+                    self.stuck += 1;
+                    self.waiting -= 1;
                     self.hosts[host].alive = false;
                 }
             }

@@ -283,7 +283,8 @@ impl Directory {
         for _ in 0..UPDATE_READS_MAX {
             let reply = self.list_pins(&request).await?;
             if let Some(last) = reply.records.last() {
-                (request.after_position, request.after_serial) = (last.position, last.serial);
+                request.after_position = last.position;
+                request.after_serial = last.serial;
             }
             records.extend(reply.records.into_iter().map(|record| (record.serial, record)));
             if !reply.has_more {

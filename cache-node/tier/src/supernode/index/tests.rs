@@ -347,7 +347,8 @@ fn head_size_does_not_depend_on_object_size() {
     let dir = tempfile::tempdir().unwrap();
     let index = open(dir.path());
     let Command::PutHead(mut large) = head(4, 8, 0, 5) else { unreachable!() };
-    (large.length, large.chunk_count) = (u64::from(CHUNKS_MAX) << 20, CHUNKS_MAX);
+    large.length = u64::from(CHUNKS_MAX) << 20;
+    large.chunk_count = CHUNKS_MAX;
     run(&index, &[at(1, [join(5), head(2, 9, 0, 5), Command::PutHead(large)])]);
     let db = index.db();
     let heads = db.cf_handle("heads").unwrap();

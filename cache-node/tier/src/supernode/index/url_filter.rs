@@ -94,7 +94,8 @@ impl UrlFilter {
 
     /// Restarts the scan of the stored heads without clearing the filter.
     pub(super) fn restart_scan(&mut self) {
-        (self.scanned_count, self.scan_from) = (None, Vec::new());
+        self.scanned_count = None;
+        self.scan_from = Vec::new();
         self.resets += 1;
     }
 }

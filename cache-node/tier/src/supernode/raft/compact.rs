@@ -92,7 +92,8 @@ pub(super) fn spawn_compaction(
             let position = |id: Option<super::wire::LogId>| id.map(|id| id.index);
             let due = compaction.plan(&sizes, position(snapshot), position(purged));
             if position(snapshot) != last_snapshot {
-                (last_snapshot, last_snapshot_at) = (position(snapshot), clock::monotonic());
+                last_snapshot = position(snapshot);
+                last_snapshot_at = clock::monotonic();
             }
             let age = clock::since(last_snapshot_at);
             let is_due = due.snapshot

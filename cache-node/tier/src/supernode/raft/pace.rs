@@ -101,7 +101,8 @@ impl Pace {
     /// Starts the timers with the stored vote. `shares_log` means that other voters may rely on the
     /// stored log.
     pub(super) fn start(&mut self, now_ms: u64, vote: Vote, shares_log: bool) {
-        (self.vote, self.campaigned_ms) = (Some(vote), now_ms);
+        self.vote = Some(vote);
+        self.campaigned_ms = now_ms;
         self.restarted_ms = shares_log.then_some(now_ms);
     }
 
@@ -141,14 +142,17 @@ impl Pace {
     /// Notes this super-node's vote. A new one restarts the timers.
     pub(super) fn record_vote(&mut self, now_ms: u64, vote: Vote) {
         if Some(vote) > self.vote {
-            (self.vote, self.contact_ms, self.has_lease_ended) = (Some(vote), Some(now_ms), false);
+            self.vote = Some(vote);
+            self.contact_ms = Some(now_ms);
+            self.has_lease_ended = false;
         }
     }
 
     /// Notes that the leader was known to work at `at_ms`.
     pub(super) fn record_leader(&mut self, at_ms: u64) {
         self.has_lease_ended &= Some(at_ms) <= self.contact_ms;
-        (self.contact_ms, self.restarted_ms) = (self.contact_ms.max(Some(at_ms)), None);
+        self.contact_ms = self.contact_ms.max(Some(at_ms));
+        self.restarted_ms = None;
     }
 
     /// Notes a message of the leader with this vote, unless it is outdated.
@@ -181,7 +185,8 @@ impl Pace {
     /// Plants a bug: a vote depends only on the local log.
     #[cfg(test)]
     pub(super) fn forget_other_logs(&mut self) {
-        (self.restarted_ms, self.committed) = (None, None);
+        self.restarted_ms = None;
+        self.committed = None;
     }
 
     /// Notes that the log is durable up to `last`, and matches that of `leader`.

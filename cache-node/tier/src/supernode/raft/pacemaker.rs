@@ -112,7 +112,8 @@ impl<C: WireConfig, M: RaftStateMachine<C>> Pacemaker<C, M> {
             let (result, pause_ms) = if state == ServerState::Leader {
                 (self.core.trigger().heartbeat().await.map_err(closed), HEARTBEAT_MS)
             } else if is_due || is_first && is_alone && state == ServerState::Follower {
-                (random, is_first) = (draw(), false);
+                random = draw();
+                is_first = false;
                 (self.campaign(vote).await, TICK_MS)
             } else {
                 (Ok(()), TICK_MS)

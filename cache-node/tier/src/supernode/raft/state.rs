@@ -235,7 +235,8 @@ impl StateStore {
         self.index.replace(db).map_err(to_io_error)?;
         let old_path = state_path(&self.directory, dirs.number);
         dirs.old.push((old, old_path));
-        (dirs.number, dirs.installed) = (number, position);
+        dirs.number = number;
+        dirs.installed = position;
         remove_old(&mut dirs);
         Ok(())
     }

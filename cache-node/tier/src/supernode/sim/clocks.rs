@@ -39,7 +39,8 @@ impl SimPlan {
         let mut rng = SimRng::new(self.seed).fork("wrong clocks", 0);
         let hosts: Vec<u64> =
             (1..=self.supers).chain(FIRST_NODE_ID..FIRST_NODE_ID + self.caches).collect();
-        (self.lifetime_ms, self.purge_every_ms) = (SHORT_LIFETIME_MS, 12_000);
+        self.lifetime_ms = SHORT_LIFETIME_MS;
+        self.purge_every_ms = 12_000;
         for _ in 0..rng.between(JUMPS) {
             let by_ms = rng.pick(&JUMPS_MS) * rng.pick(&[-1, 1]);
             let jump = SimFault::Jump { host: rng.pick(&hosts), by_ms };

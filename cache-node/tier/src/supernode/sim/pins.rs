@@ -87,7 +87,8 @@ pub(super) fn find_violation(
     let is_exposed = [false; OBJECTS];
     let mut world = KeeperWorld { rng, planted, copies, nodes, messages, is_exposed };
     for copy in &mut world.nodes[0].copies {
-        (copy.is_stored, copy.is_protected) = (true, true);
+        copy.is_stored = true;
+        copy.is_protected = true;
     }
     for step in 0..STEPS_WITH_FAULTS {
         world.take_random_step();
@@ -169,7 +170,8 @@ impl KeeperWorld {
 
     fn restart(&mut self, node: usize) {
         let node = &mut self.nodes[node];
-        (node.ledger, node.process) = (ReleaseLedger::default(), node.process + 1);
+        node.ledger = ReleaseLedger::default();
+        node.process += 1;
         node.copies.iter_mut().for_each(|copy| (copy.survey, copy.awaited) = (None, 0));
     }
 

@@ -236,7 +236,8 @@ impl OriginFill<'_> {
         let whole =
             part.whole(self.part_head(part, classified.position, classified.times.response_ms));
         let mut rest = RemainingRange::new(&self.job.inner, &self.job.request, whole, range);
-        (rest.request.key, rest.request.extent) = (reads.whole, Extent::Wanted);
+        rest.request.key = reads.whole;
+        rest.request.extent = Extent::Wanted;
         let mut range_fill = RangeFill::new(rest, classified, reads.at.clone());
         let first = range_fill.take_first();
         range_fill.start().await;

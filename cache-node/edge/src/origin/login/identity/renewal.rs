@@ -84,7 +84,8 @@ impl RenewalState {
                 self.renew_ms = now_ms + lifetime_ms / 4 * 3;
                 self.expires_ms =
                     now_ms + lifetime_ms - (lifetime_ms / 10).min(EXPIRY_MARGIN_MS_MAX);
-                (self.credential, self.error) = (Some(credential.clone()), None);
+                self.credential = Some(credential.clone());
+                self.error = None;
                 Ok(credential)
             }
             Err(error) => {

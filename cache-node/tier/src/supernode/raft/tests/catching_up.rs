@@ -205,7 +205,8 @@ async fn the_longest_pause_of_applies_beside_a_snapshot() {
             let started = clock::monotonic();
             apply(&mut machine, [holders(index)]).await;
             longest = longest.max(clock::since(started));
-            (index, groups) = (index + 1, groups + 1);
+            index += 1;
+            groups += 1;
         };
         let bytes: u64 = built.snapshot.manifest().files.iter().map(|file| file.length).sum();
         let line = format!(
