@@ -17,7 +17,9 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use crate::common::{Client, ClusterSetup, Process, free_port, generate_bytes, turn, until};
+use crate::common::{
+    Client, Cluster, ClusterSetup, Process, free_port, generate_bytes, turn, until,
+};
 
 /// The number of small files, unless `SHOAL_NGINX_FILES` is set.
 const FILES_DEFAULT: usize = 2_000;
@@ -29,6 +31,8 @@ const FILES_MIN: usize = 1_000;
 const LARGE_BYTES_MIN: u64 = 100_000_000;
 /// The length of the large files in the short variant.
 const LARGE_BYTES_SHORT: usize = 20_000_000;
+/// The last read of a shortened response may reach this far into the next range.
+const READ_BYTES_MAX: u64 = 512 * 1024;
 /// Clients that fetch at the same time.
 const CLIENTS: usize = 4;
 /// The deadline for nginx to listen, and for its log to be written.
@@ -36,7 +40,12 @@ const NGINX_DEADLINE: Duration = Duration::from_secs(20);
 
 #[test]
 fn nginx_sends_each_file_once() {
-    fetch_through_every_node(FILES_SHORT, generate_large_files);
+    fetch_through_every_node(FILES_SHORT, generate_large_files, "");
+}
+
+#[test]
+fn a_slow_nginx_sends_each_file_once_too() {
+    fetch_through_every_node(1, generate_large_files, "limit_rate 4m;");
 }
 
 #[test]
@@ -46,15 +55,19 @@ fn each_file_leaves_nginx_once_at_length() {
         Some(count) => count.parse().unwrap(),
         None => FILES_DEFAULT,
     };
-    fetch_through_every_node(small_count, large_files);
+    fetch_through_every_node(small_count, large_files, "");
 }
 
-fn fetch_through_every_node(small_count: usize, provide_large: fn(&Path) -> Vec<Page>) {
+fn fetch_through_every_node(
+    small_count: usize,
+    provide_large: fn(&Path) -> Vec<Page>,
+    directives: &str,
+) {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let (tree, small) = small_files(small_count);
     let large = provide_large(&folder.path().join("large"));
-    let nginx = Nginx::start(folder.path(), &tree);
+    let nginx = Nginx::start_with(folder.path(), &tree, directives);
     let cluster =
         ClusterSetup::new(&folder.path().join("cluster"), &nginx.url()).members(3, 3).start();
     let (one_by_one, all_at_once) = large.split_at(1);
@@ -72,22 +85,41 @@ fn fetch_through_every_node(small_count: usize, provide_large: fn(&Path) -> Vec<
     });
     check_range(&mut cluster.edge(2), &all_at_once[0]);
 
-    let expected = one_by_one.len() + all_at_once.len();
-    let log = nginx.count_log_lines(expected);
-    let twice: Vec<_> = log.iter().filter(|(_, times)| **times != 1).collect();
-    assert!(twice.is_empty(), "more than once: {twice:?}");
-    let expected_lines =
-        one_by_one.iter().chain(all_at_once).map(|page| format!("GET {} 200", page.target));
-    let missing: Vec<_> = expected_lines.filter(|line| !log.contains_key(line)).collect();
-    assert!(missing.is_empty() && log.len() == expected, "{} lines: {missing:?}", log.len());
+    let pages = [&one_by_one[..], all_at_once].concat();
+    assert_sent_once(&nginx, &cluster, &pages);
     for node in ["node-1", "node-2"] {
         assert!(
             cluster.metric(node, "shoal_peer_bytes_total") > 0.0,
             "{node} fetched nothing from peers"
         );
     }
-    println!("{expected} files of {}, each once in nginx's log", tree.display());
+    println!("{} files of {}, each sent once", pages.len(), tree.display());
     assert!(cluster.stop().success());
+}
+
+/// Checks requests and bytes. While nginx waits for its disk, a fill may move the end of a large file
+/// to further connections; no other request is allowed.
+fn assert_sent_once(nginx: &Nginx, cluster: &Cluster, pages: &[Page]) {
+    let sum =
+        |name| (0..3).map(|it| cluster.metric(&format!("node-{it}"), name) as u64).sum::<u64>();
+    let splits = sum("shoal_fill_splits_total");
+    let is_split = |line: &str| line.starts_with("GET /large/") && line.ends_with(" 206");
+    let (ranges, mut others) = until("every file is in the log", NGINX_DEADLINE, || {
+        let lines = nginx.count_log_lines(pages.len()).into_iter();
+        let (ranges, others): (BTreeMap<_, _>, _) = lines.partition(|(line, _)| is_split(line));
+        (others.len() >= pages.len()).then_some((ranges, others))
+    });
+    for Page { target, .. } in pages {
+        assert_eq!(others.remove(&format!("GET {target} 200")), Some(1), "{target}");
+    }
+    assert!(others.is_empty(), "further requests: {others:?}");
+    assert!(ranges.values().sum::<usize>() as u64 <= splits, "{splits} splits: {ranges:?}");
+    let bytes: u64 = pages.iter().map(|page| fs::metadata(&page.file).unwrap().len()).sum();
+    let received = sum("shoal_origin_bytes_total");
+    assert!(
+        (bytes..=bytes + splits * READ_BYTES_MAX).contains(&received),
+        "received {received} bytes for {bytes}, with {splits} splits"
+    );
 }
 
 /// A file and its request target.
