@@ -136,6 +136,17 @@ impl StoredObject {
         }
     }
 
+    /// Whether another lookup has found this body, and still uses it.
+    pub fn has_other_readers(&self) -> bool {
+        Arc::strong_count(&self.body) > 1
+    }
+
+    /// An object that is larger than the memory cache would evict its own chunks, so they are cached
+    /// only if they `are_shared` with other readers.
+    pub(super) fn is_worth_caching(&self, are_shared: bool) -> bool {
+        are_shared || self.manifest().length() <= self.shared.disk.memory.limit()
+    }
+
     /// Returns a chunk in memory from which the kernel can send it; `None` if it is not in memory,
     /// or if a normal read is preferable. The first call for a chunk copies it.
     pub async fn pages(&self, index: u32) -> Option<Pages> {
@@ -149,7 +160,8 @@ impl StoredObject {
         if let Some(pages) = memory.pages(file, index) {
             return Some(pages);
         }
-        if !memory.has_chunk(file, index) {
+        // The copy pays off only if the chunk is sent again.
+        if !memory.has_chunk(file, index) || !self.is_worth_caching(self.has_other_readers()) {
             return None;
         }
         let mut group = group(index, manifest.head().chunk_size);

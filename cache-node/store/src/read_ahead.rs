@@ -21,14 +21,8 @@ impl StoredObject {
         (CHUNK_BYTES_MAX / self.manifest().head().chunk_size).max(1) as usize
     }
 
-    /// Whether another lookup has found this body, and still uses it.
-    pub fn has_other_readers(&self) -> bool {
-        Arc::strong_count(&self.body) > 1
-    }
-
-    /// Starts to read those of `indexes` that are only on disk, if there is spare memory. An object
-    /// that is larger than the memory cache would evict its own chunks, so they are cached only if
-    /// they `are_shared` with other readers.
+    /// Starts to read those of `indexes` that are only on disk, if there is spare memory. `are_shared`
+    /// means that other readers will need them too.
     pub fn read_ahead(
         self: &Arc<Self>,
         indexes: impl Iterator<Item = u32>,
@@ -46,7 +40,7 @@ impl StoredObject {
         if indexes.is_empty() || !self.shared.has_spare_memory() {
             return ready(BTreeMap::new()).boxed();
         }
-        let caches = are_shared || length <= disk.memory.limit();
+        let caches = self.is_worth_caching(are_shared);
         // Counted from now on, so that a burst of readers cannot all find spare memory.
         let promised = disk.bodies.buffers.count_bytes(CHUNK_BYTES_MAX.into());
         let object = Arc::clone(self);

@@ -44,3 +44,15 @@ async fn reading_ahead_stops_at_damage_and_caches_only_shared_chunks_of_a_huge_o
         assert_eq!(memory.has_chunk(object.file_number(), 1), are_shared);
     }
 }
+
+#[tokio::test]
+async fn only_shared_chunks_of_a_huge_object_are_copied_into_pages() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path(), 64 * MIB, 2 * MIB).await;
+    let object = put(&store, 1, 12 * CHUNK).await;
+    store.shared.disk.memory.forget_chunks(object.file_number(), 0..12);
+    object.read_chunk(0).await.unwrap();
+    assert!(object.pages(0).await.is_none());
+    let _other_reader = store.get(&object.manifest().head().key).await.unwrap();
+    assert!(object.pages(0).await.is_some());
+}
