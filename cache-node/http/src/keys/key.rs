@@ -95,6 +95,27 @@ pub fn purged_keys(
     client_authority: &str,
     target: &str,
 ) -> Vec<ObjectKey> {
+    list_keys(secret, site, client_authority, target, former_key_digest(site, target))
+}
+
+/// The keys that an upload to `target` invalidates. Unlike a purge, it spares other URLs with the same
+/// digest, since their content cannot have changed.
+pub fn uploaded_keys(
+    secret: &[u8; 32],
+    site: &Site,
+    client_authority: &str,
+    target: &str,
+) -> Vec<ObjectKey> {
+    list_keys(secret, site, client_authority, target, None)
+}
+
+fn list_keys(
+    secret: &[u8; 32],
+    site: &Site,
+    client_authority: &str,
+    target: &str,
+    former_digest: Option<UrlDigest>,
+) -> Vec<ObjectKey> {
     let of_clients = spellings::list_all(site, target).into_iter().map(|text| {
         let digest = upstream::shared_digest(site, &text);
         key_for_spelling(secret, domain(site, &text), site, client_authority, &text, digest)
@@ -105,10 +126,9 @@ pub fn purged_keys(
     spellings.extend([target.to_owned(), normal.replace("%2A", "*")]);
     spellings.dedup();
     let former = if site.origin_authorizes() { PRIVATE } else { SHARED };
-    let digest = former_key_digest(site, target);
     let keys = spellings
         .iter()
-        .map(|text| key_for_spelling(secret, former, site, client_authority, text, digest));
+        .map(|text| key_for_spelling(secret, former, site, client_authority, text, former_digest));
     let mut distinct = vec![object_key(secret, site, client_authority, target)];
     for key in keys.chain(of_clients) {
         if !distinct.contains(&key) {
@@ -295,5 +315,17 @@ mod tests {
         assert_ne!(a, object_key(&[8; 32], &site("a", "client"), "b", "/c"));
         assert_ne!(a, object_key(&SECRET, &site("a", "client"), "b/", "c"));
         assert_ne!(a, object_key(&SECRET, &site("ab", "client"), "", "/c"));
+    }
+
+    #[test]
+    fn an_upload_spares_other_paths_with_its_digest() {
+        let site = site("digests = true\naccess = 'origin'");
+        let [own, other] = ["a", "b"].map(|name| format!("/{name}/lfs/objects/{:064}", 0));
+        let covers = |keys: &[ObjectKey], target| {
+            keys_of_all_versions(&SECRET, &site, "edge", target).iter().any(|it| keys.contains(it))
+        };
+        let uploaded = uploaded_keys(&SECRET, &site, "edge", &own);
+        assert!(covers(&uploaded, &own) && !covers(&uploaded, &other));
+        assert!(covers(&purged_keys(&SECRET, &site, "edge", &own), &other));
     }
 }

@@ -7,11 +7,11 @@
 use std::sync::Arc;
 
 use futures::future::{BoxFuture, join_all};
+use http::Method;
 use shoal_http::keys::invalidate::{self, ClientWrite};
-use shoal_http::keys::key::purged_keys;
+use shoal_http::keys::key::{purged_keys, uploaded_keys};
 use shoal_http::message::hop::HeaderLookup;
 use shoal_http::site::{Site, Sites};
-use shoal_proto::ObjectKey;
 use tokio::sync::Semaphore;
 
 use crate::current::Current;
@@ -75,10 +75,12 @@ fn build_write(
     Box::pin(async move {
         let response = fetcher.origin().fetch(&site, sent, false).await?;
         let write = ClientWrite { method: &method, client_authority: &authority, target: &target };
+        let list_keys = if method == Method::DELETE { purged_keys } else { uploaded_keys };
         // Invalidate concurrently, so that the waits do not add up.
         let mut invalidations = Vec::new();
         for changed in invalidate::targets(&site, write, response.status, &response.headers) {
-            for key in list_purged_keys(&sites, &secret, &site, &authority, &changed) {
+            let settings = find_settings(&sites, &site, &changed);
+            for key in list_keys(&secret, &settings, &authority, &settings.key.target(&changed)) {
                 invalidations.push(fetcher.invalidate_written(&site, key, changed != target));
             }
         }
@@ -87,15 +89,8 @@ fn build_write(
     })
 }
 
-/// The keys that a write or purge of `target` covers. `site` may have the settings of another path.
-pub(crate) fn list_purged_keys(
-    sites: &Current<Sites>,
-    secret: &[u8; 32],
-    site: &Arc<Site>,
-    authority: &str,
-    target: &str,
-) -> Vec<ObjectKey> {
+/// The settings for `target`. `site` may have those of another path.
+pub(crate) fn find_settings(sites: &Current<Sites>, site: &Arc<Site>, target: &str) -> Arc<Site> {
     let whole = sites.with(|sites| sites.get(site.name()));
-    let site = whole.map_or_else(|| Arc::clone(site), |whole| whole.for_target(target));
-    purged_keys(secret, &site, authority, &site.key.target(target))
+    whole.map_or_else(|| Arc::clone(site), |whole| whole.for_target(target))
 }

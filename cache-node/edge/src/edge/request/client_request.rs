@@ -4,12 +4,13 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use http::{Request, Version};
+use shoal_http::keys::key::purged_keys;
 use shoal_http::upstream::{self, RequestPolicy};
 use shoal_proto::ObjectKey;
 
 use super::settled::{RequestParts, SettledRequest};
 use crate::edge::Edge;
-use crate::edge::handlers::write::list_purged_keys;
+use crate::edge::handlers::write::find_settings;
 use crate::edge::transport::connection::ClientConnection;
 use crate::edge::transport::upload::ClientUpload;
 use crate::fetch::{Interims, OriginRequest, RequestBody};
@@ -73,6 +74,7 @@ impl ClientRequest {
 
     /// The keys that a purge of a URL of this site covers.
     pub(crate) fn purged_keys(&self, edge: &Edge, target: &str) -> Vec<ObjectKey> {
-        list_purged_keys(&edge.sites, &edge.secret, &self.site, &self.authority, target)
+        let site = find_settings(&edge.sites, &self.site, target);
+        purged_keys(&edge.secret, &site, &self.authority, &site.key.target(target))
     }
 }
