@@ -11,7 +11,7 @@ use std::time::Instant;
 
 use futures::future::{BoxFuture, Either};
 use http::header::{
-    CACHE_CONTROL, CONNECTION, IF_RANGE, LOCATION, RANGE, SET_COOKIE, TRANSFER_ENCODING, UPGRADE,
+    CACHE_CONTROL, CONNECTION, LOCATION, RANGE, SET_COOKIE, TRANSFER_ENCODING, UPGRADE,
 };
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
 use http_body::Body;
@@ -376,7 +376,7 @@ async fn look_up(
 async fn read(edge: &Edge, request: FetchRequest) -> fetch::Result<Fetched> {
     let ranged = request.range.is_some().then(|| request.clone());
     let fetched = edge.fetcher.get(request).await?;
-    let (Some(mut whole), Fetched::Pass(part)) = (ranged, &fetched) else { return Ok(fetched) };
+    let (Some(whole), Fetched::Pass(part)) = (ranged, &fetched) else { return Ok(fetched) };
     let needs_whole = filters::transforms(&whole.site, 200, &part.headers)
         || pass::is_ambiguous_part(&whole.site, &whole.conditions, part);
     if part.status != StatusCode::PARTIAL_CONTENT || !needs_whole {
@@ -384,10 +384,5 @@ async fn read(edge: &Edge, request: FetchRequest) -> fetch::Result<Fetched> {
     }
     // The part holds a permit of the budget.
     drop(fetched);
-    whole.range = None;
-    whole.interims = None;
-    for name in [RANGE, IF_RANGE] {
-        whole.conditions.remove(name);
-    }
-    Box::pin(edge.fetcher.get(whole)).await
+    Box::pin(edge.fetcher.get(whole.without_range())).await
 }

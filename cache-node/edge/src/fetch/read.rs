@@ -18,7 +18,6 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use http::Method;
-use http::header::{IF_RANGE, RANGE};
 use shoal_http::pins::responses::OriginLapse;
 
 use super::Fetcher;
@@ -64,11 +63,7 @@ impl Fetcher {
         }
         // The range holds a permit of the budget.
         drop(fetched);
-        let mut whole = FetchRequest { range: None, extent: Extent::Whole, ..request.clone() };
-        whole.interims = None;
-        for name in [RANGE, IF_RANGE] {
-            whole.conditions.remove(name);
-        }
+        let whole = FetchRequest { extent: Extent::Whole, ..request.clone().without_range() };
         await_verification(on_heap(|| self.get_for_url(whole)).await?, site).await
     }
 

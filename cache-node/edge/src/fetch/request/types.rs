@@ -3,6 +3,7 @@
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 
+use http::header::{IF_RANGE, RANGE};
 use http::{HeaderMap, HeaderValue, Method};
 use shoal_http::caching::audience::ClientCredentials;
 use shoal_http::caching::directives::RequestDirectives;
@@ -188,6 +189,13 @@ impl FetchRequest {
     /// The same attempt with this method.
     pub(crate) fn with_method(self, method: Method) -> Self {
         if self.method == method { self } else { self.with_base(|base| base.method = method) }
+    }
+
+    /// The same request without its range, to repeat it after its informational responses were sent.
+    pub(crate) fn without_range(mut self) -> Self {
+        self.conditions.remove(RANGE);
+        self.conditions.remove(IF_RANGE);
+        Self { range: None, interims: None, ..self }
     }
 
     /// The same request without the client's conditions, connection, own URL and informational responses.
