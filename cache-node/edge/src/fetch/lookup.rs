@@ -21,9 +21,7 @@ use super::gate::audience::AccessEvidence;
 use super::gate::verdict::{CopyFacts, CopyVerdict};
 use super::heap::on_heap;
 use super::request::own_url::is_redirect;
-use super::request::types::{
-    FetchError, FetchRequest, Lookup, OriginResponse, Result, StaleReason,
-};
+use super::request::types::{FetchError, FetchRequest, Lookup, Result, StaleReason};
 use super::response::found::{FoundObject, LookupResult};
 use super::sources::from_store::LocalLookup;
 use crate::clock;
@@ -84,12 +82,15 @@ fn check_selected(found: FoundObject, request: &FetchRequest) -> ReadState {
 }
 
 /// Answers with a response that a flight did not store.
-fn pass_own_response(response: OriginResponse, request: &FetchRequest) -> ReadState {
+fn pass_own_response(own: LookupResult, request: &FetchRequest) -> ReadState {
     // A `304` may answer this node's conditions rather than the client's.
-    if response.status == StatusCode::NOT_MODIFIED && !allows_not_modified(&request.conditions) {
+    if let LookupResult::Origin(response) = &own
+        && response.status == StatusCode::NOT_MODIFIED
+        && !allows_not_modified(&request.conditions)
+    {
         return ReadState::Validate(None);
     }
-    ReadState::Answered(LookupResult::Origin(response))
+    ReadState::Answered(own)
 }
 
 /// Decides how a request uses the object that another request's flight has found.
@@ -319,7 +320,7 @@ impl Fetcher {
         flight: Flight,
         owner_reply: OwnerReply,
         is_first: bool,
-    ) -> oneshot::Receiver<OriginResponse> {
+    ) -> oneshot::Receiver<LookupResult> {
         let mut job = FlightJob::new(&self.inner, request.clone(), flight);
         *job.pending_response() = request.take_probe_response();
         job.may_end_stale = is_first && job.pending_response().is_none();

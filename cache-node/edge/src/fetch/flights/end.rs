@@ -4,7 +4,7 @@ use shoal_proto::wire::v1::follow_failed::Reason;
 
 use super::flight::FlightOutcome;
 use crate::fetch::request::types::{FetchError, OriginResponse};
-use crate::fetch::response::found::FoundObject;
+use crate::fetch::response::found::{FoundObject, LookupResult};
 
 /// How a flight ends. By default, requests that still wait start another flight.
 #[derive(Default)]
@@ -13,7 +13,7 @@ pub(crate) struct FlightEnd {
     /// Why other nodes have nothing to follow.
     pub(super) followers: Option<(Reason, String)>,
     /// The response for the client that started the flight.
-    pub(super) response: Option<OriginResponse>,
+    pub(super) response: Option<LookupResult>,
     /// The outcome for requests that have none yet.
     pub(super) outcome: Option<FlightOutcome>,
     /// The error for the readers of an incomplete object.
@@ -50,7 +50,12 @@ impl FlightEnd {
 
     /// Also sends a response that is not stored to the client that started the flight.
     pub(crate) fn respond(self, response: Option<OriginResponse>) -> Self {
-        Self { response, ..self }
+        Self { response: response.map(LookupResult::Origin), ..self }
+    }
+
+    /// Also sends an object to the client that started the flight, with a head that no other may get.
+    pub(crate) fn respond_with_object(self, object: FoundObject) -> Self {
+        Self { response: Some(LookupResult::Object(object)), ..self }
     }
 
     /// Also turns off request collapsing for the key.

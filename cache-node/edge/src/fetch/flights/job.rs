@@ -20,8 +20,8 @@ use crate::fetch::FetcherState;
 use crate::fetch::gate::commit::{CommitError, NewObject};
 use crate::fetch::gate::verdict::{CopyFacts, CopyVerdict};
 use crate::fetch::request::classified::ClassifiedResponse;
-use crate::fetch::request::types::{FetchError, FetchRequest, Lookup, OriginResponse, StaleReason};
-use crate::fetch::response::found::FoundObject;
+use crate::fetch::request::types::{FetchError, FetchRequest, Lookup, StaleReason};
+use crate::fetch::response::found::{FoundObject, LookupResult};
 use crate::membership::Member;
 use crate::metrics::ResponseSource;
 use crate::origin::OriginError;
@@ -57,7 +57,7 @@ impl FlightEnd {
 /// On whose behalf a flight fetches.
 pub(crate) enum FlightPurpose {
     /// The client that started it. A response that may not be stored is sent to it.
-    Client(oneshot::Sender<OriginResponse>),
+    Client(oneshot::Sender<LookupResult>),
     /// The store: a background validation or a part of a response, for which no client waits.
     Store,
     /// Another node, which asked this one to take a copy.
@@ -154,14 +154,14 @@ impl FlightJob {
 
     /// Marks the flight as serving a client. The returned receiver gets the response if it cannot
     /// be stored.
-    pub(crate) fn begin_serving(&mut self) -> oneshot::Receiver<OriginResponse> {
+    pub(crate) fn begin_serving(&mut self) -> oneshot::Receiver<LookupResult> {
         let (client, response) = oneshot::channel();
         self.purpose = FlightPurpose::Client(client);
         response
     }
 
     /// Sends a response to the client that started the flight; drops it if the client is gone.
-    pub(crate) fn send_to_client(&mut self, response: OriginResponse) {
+    pub(crate) fn send_to_client(&mut self, response: LookupResult) {
         match std::mem::replace(&mut self.purpose, FlightPurpose::Store) {
             FlightPurpose::Client(client) => drop(client.send(response)),
             other => self.purpose = other,

@@ -16,6 +16,7 @@ use crate::fetch::FetcherState;
 use crate::fetch::request::classified::ClassifiedResponse;
 use crate::fetch::request::remaining_range::RemainingRange;
 use crate::fetch::request::types::{BodyStream, FetchRequest, OriginResponse};
+use crate::fetch::response::found::LookupResult;
 use crate::trace;
 
 /// All that a lower layer of the read path may call in a higher one. `Fetcher::new` provides it.
@@ -90,6 +91,10 @@ impl FlightJob {
         let run = self.inner.recursion.run_fill;
         tasks.spawn("flight", trace::carried(run(self)));
         let outcome = wait_for_outcome(&mut outcome).await;
-        (outcome, own.try_recv().ok())
+        match own.try_recv() {
+            Ok(LookupResult::Origin(response)) => (outcome, Some(response)),
+            Ok(LookupResult::Object(found)) => (FlightOutcome::Found(found), None),
+            Err(_) => (outcome, None),
+        }
     }
 }

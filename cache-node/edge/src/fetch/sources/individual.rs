@@ -210,7 +210,7 @@ impl FetchRequest {
 
 /// The head of `known`, updated by the `304` that confirmed it for this request; `None` if it stays
 /// unchanged.
-fn confirmed_head(
+pub(super) fn confirmed_head(
     known: &FoundObject,
     head: ObjectHead,
     classified: &ClassifiedResponse,

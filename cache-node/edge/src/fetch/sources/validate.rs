@@ -22,6 +22,7 @@ use shoal_http::keys::label;
 use shoal_http::message::{hop, resume};
 use shoal_proto::{Header, Manifest, ObjectHead, Refresh};
 
+use super::individual::confirmed_head;
 use super::to_owner::ObjectPublisher;
 use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::flight::FlightOutcome;
@@ -342,7 +343,8 @@ impl FlightJob {
             return self.continue_without_stale(&stale, "the origin validated another version");
         };
         if let Err(reason) = self.request.may_store_renewed(head, &headers, &classified) {
-            return on_heap(|| self.confirm_once(stale, reason)).await;
+            tracing::debug!(%reason, "a response was confirmed for one request");
+            return on_heap(|| self.confirm_once(stale, classified)).await;
         }
         let manifest = manifest.refreshed(self.refresh(head, headers, &classified));
         match self.inner.commit(NewObject::Renewed(&manifest, &stale), 0).await {
@@ -375,14 +377,23 @@ impl FlightJob {
 
     /// Answers only this request with the confirmed object, because the new headers forbid storing
     /// it, either in general or for this kind of request.
-    async fn confirm_once(&mut self, stale: Arc<StoredObject>, reason: NotStorable) -> FlightStep {
-        tracing::debug!(%reason, "a response was confirmed for one request");
+    async fn confirm_once(
+        &mut self,
+        stale: Arc<StoredObject>,
+        answer: ClassifiedResponse,
+    ) -> FlightStep {
         let found = FoundObject::stored(stale.clone(), Lookup::Revalidated);
+        let mut end = FlightEnd::found(found.clone());
+        // The headers for a guest, or for the site's own login, are not the client's.
+        if !self.request.is_as_guest && !self.request.site.origin_authorizes() {
+            let head = confirmed_head(&found, found.head().clone(), &answer, &self.request);
+            end = end.respond_with_object(found.confirmed(head));
+        }
         if self.request.user().is_none() {
             self.stale = Some(stale);
             self.remove_stale(StatusCode::NOT_MODIFIED).await;
         }
-        FlightEnd::found(found).into_step()
+        end.into_step()
     }
 
     fn continue_without_stale(&mut self, stale: &StoredObject, reason: &str) -> FlightStep {

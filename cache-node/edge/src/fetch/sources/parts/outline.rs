@@ -32,7 +32,7 @@ use crate::fetch::request::sharing_history::Sharing;
 use crate::fetch::request::types::{
     BodyStream, Extent, FetchError, FetchRequest, OriginResponse, ReadProgress,
 };
-use crate::fetch::response::found::FoundObject;
+use crate::fetch::response::found::{FoundObject, LookupResult};
 use crate::fetch::sources::from_origin::{OriginFill, pass_response};
 use crate::fetch::sources::to_owner::ObjectPublisher;
 use crate::metrics::ResponseSource;
@@ -402,7 +402,7 @@ impl OriginFill<'_> {
         if self.job.request.site.rules.set_cookie == SetCookie::Strip {
             response.headers.remove(SET_COOKIE);
         }
-        self.job.send_to_client(response);
+        self.job.send_to_client(LookupResult::Origin(response));
     }
 
     /// Fetches all of a small object, for later requests.
