@@ -83,6 +83,7 @@ mod registries;
 mod registry_clients;
 mod restarts;
 mod restores;
+mod revalidations;
 mod rights;
 mod rules;
 mod scrapes;

@@ -174,7 +174,13 @@ pub fn decide_audience(
     let needs_strip = site.rules.set_cookie == SetCookie::Strip
         && response.headers.contains_key(SET_COOKIE)
         && !stated.allows_authorized;
-    if (is_for_everybody && !needs_strip) || is_variant {
+    // Frameworks add `Vary: Cookie` to a user's own pages. A default lifetime would hide that user's changes.
+    let is_session_page = credentials.has_cookie()
+        && rules.forced_ttl_s.is_none()
+        && has_site_lifetime(&rules, response.headers);
+    if is_variant && is_session_page {
+        Audience::Client(NotStorable::Personal)
+    } else if (is_for_everybody && !needs_strip) || is_variant {
         Audience::Everybody
     } else if is_for_everybody || has_site_lifetime(&rules, response.headers) {
         Audience::Client(NotStorable::GuestsOnly)
@@ -213,17 +219,15 @@ fn may_depend_on_account(site: &Site, stored: &ObjectHead) -> bool {
         || !is_ever_fresh(&freshness(&headers, times, &rules))
 }
 
-/// The headers of a `304` that may update a shared response. If the `304` answers a request with
-/// credentials and is not public itself, only its caching headers apply.
+/// The headers of a `304` that may update a shared response. If the `304` is for its client alone,
+/// for example because it sets a cookie, only its caching headers apply.
 pub fn select_shared_update(
     site: &Site,
     credentials: &ClientCredentials,
     update: ResponseFacts<'_>,
 ) -> HeaderMap {
     let mut headers = update.headers.clone();
-    if !credentials.is_empty()
-        && matches!(decide_audience(site, credentials, update), Audience::Client(_))
-    {
+    if matches!(decide_audience(site, credentials, update), Audience::Client(_)) {
         let caching = [AGE, CACHE_CONTROL, DATE, ETAG, EXPIRES, LAST_MODIFIED, SET_COOKIE, VARY];
         hop::retain(&mut headers, |name| {
             caching.contains(name) || site.rules.targeted.contains(name)

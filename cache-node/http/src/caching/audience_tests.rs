@@ -79,12 +79,26 @@ fn keyed_harmless_and_unsent_headers_are_not_credentials() {
     for cookie in ["_ga=1; session=t", "_ga=1, session=t", "_ga=1 session=t"] {
         assert_ne!(decide(keys, &format!("cookie: {cookie}"), 200, ""), Audience::Everybody);
     }
-    assert_eq!(decide(keys, "cookie: session=t", 200, "vary: Cookie"), Audience::Everybody);
+    assert_eq!(decide(keys, "x-lang: de", 200, "vary: X-Lang"), Audience::Everybody);
 
     let site = site(keys);
     let mut sent = headers("cookie: a=1; lang=de | x-key: k | x-tenant: a");
     ClientCredentials::find(&site, &sent).remove(&site, &mut sent);
     assert_eq!(sent, headers("cookie: lang=de | x-tenant: a"));
+}
+
+#[test]
+fn a_default_lifetime_does_not_freeze_the_pages_of_a_session() {
+    let decide_for = |keys, response| decide(keys, "cookie: session=t", 200, response);
+    let personal = Audience::Client(NotStorable::Personal);
+    assert_eq!(decide_for("ttl.default_s = 9", "vary: Cookie"), personal);
+    assert_eq!(decide_for("ttl.forced_s = 9", "vary: Cookie"), Audience::Everybody);
+    let stated = "vary: Cookie | cache-control: max-age=9";
+    assert_eq!(decide_for("ttl.default_s = 9", stated), Audience::Everybody);
+    assert_eq!(
+        decide("ttl.default_s = 9", "cookie: _ga=1", 200, "vary: Cookie"),
+        Audience::Everybody
+    );
 }
 
 #[test]

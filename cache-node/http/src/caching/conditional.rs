@@ -24,8 +24,9 @@ use crate::message::{date, hop};
 /// section 8.8.2.2), in milliseconds.
 const STRONG_AFTER_MS: u64 = 1_000;
 
-/// Headers of a generated `304` (RFC 9110 section 15.4.5).
-const NOT_MODIFIED_KEEPS: [HeaderName; 8] = [
+/// Headers of a generated `304` (RFC 9110 section 15.4.5). A head has cookies only if they are for
+/// this client.
+const NOT_MODIFIED_KEEPS: [HeaderName; 9] = [
     HeaderName::from_static(hop::TAGS_HEADER),
     header::CACHE_CONTROL,
     header::CONTENT_LOCATION,
@@ -33,6 +34,7 @@ const NOT_MODIFIED_KEEPS: [HeaderName; 8] = [
     ETAG,
     header::EXPIRES,
     LAST_MODIFIED,
+    header::SET_COOKIE,
     header::VARY,
 ];
 

@@ -54,8 +54,8 @@ impl FlightEnd {
     }
 
     /// Also sends an object to the client that started the flight, with a head that no other may get.
-    pub(crate) fn respond_with_object(self, object: FoundObject) -> Self {
-        Self { response: Some(LookupResult::Object(object)), ..self }
+    pub(crate) fn respond_with_object(self, object: Option<FoundObject>) -> Self {
+        Self { response: object.map(LookupResult::Object), ..self }
     }
 
     /// Also turns off request collapsing for the key.

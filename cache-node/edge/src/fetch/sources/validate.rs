@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use http::header::{IF_RANGE, RANGE};
 use http::{HeaderMap, StatusCode};
-use shoal_http::caching::audience::select_shared_update;
+use shoal_http::caching::audience::{select_shared_update, sets_personal_cookie};
 use shoal_http::caching::freshness::freshness;
 use shoal_http::caching::serve::OriginFailure;
 use shoal_http::caching::storable::NotStorable;
@@ -352,10 +352,8 @@ impl FlightJob {
                 if let Some(lease) = self.lease {
                     self.inner.fills.record_grown(self.key(), lease.id.0, stored.object_id());
                 }
-                self.land(FlightEnd::found(FoundObject::stored(
-                    stored.clone(),
-                    Lookup::Revalidated,
-                )));
+                let found = FoundObject::stored(stored.clone(), Lookup::Revalidated);
+                self.land(self.share_renewed(found, &classified));
                 let publisher = ObjectPublisher::new(self);
                 tokio::join!(
                     on_heap(|| self.renew_holders(&stored)),
@@ -369,31 +367,53 @@ impl FlightJob {
             }
             // On a full disk, another attempt would end here too.
             Err(error) if error.leaves_body_readable() => {
-                FlightEnd::found(FoundObject::renewed(stale, &manifest)).into_step()
+                self.share_renewed(FoundObject::renewed(stale, &manifest), &classified).into_step()
             }
             Err(error) => self.continue_without_stale(&stale, &error.to_string()),
         }
     }
 
+    /// The object with all headers of its `304`, for the client that started the flight. `None` if the
+    /// `304` answered a guest's request, or may have answered the site's own login.
+    fn confirm_for_client(
+        &self,
+        found: &FoundObject,
+        answer: &ClassifiedResponse,
+    ) -> Option<FoundObject> {
+        if self.request.is_as_guest || self.request.site.origin_authorizes() {
+            return None;
+        }
+        let head = confirmed_head(found, found.head().clone(), answer, &self.request);
+        Some(found.clone().confirmed(head))
+    }
+
+    /// Gives all waiting requests the renewed object, and only its own client the cookies of the `304`.
+    fn share_renewed(&self, found: FoundObject, answer: &ClassifiedResponse) -> FlightEnd {
+        let has_cookie = sets_personal_cookie(&self.request.site, &answer.response.headers);
+        let own = if has_cookie { self.confirm_for_client(&found, answer) } else { None };
+        FlightEnd::found(found).respond_with_object(own)
+    }
+
     /// Answers only this request with the confirmed object, because the new headers forbid storing
-    /// it, either in general or for this kind of request.
+    /// it, either in general or for this kind of request. The origin may answer other clients differently.
     async fn confirm_once(
         &mut self,
         stale: Arc<StoredObject>,
         answer: ClassifiedResponse,
     ) -> FlightStep {
         let found = FoundObject::stored(stale.clone(), Lookup::Revalidated);
-        let mut end = FlightEnd::found(found.clone());
-        // The headers for a guest, or for the site's own login, are not the client's.
-        if !self.request.is_as_guest && !self.request.site.origin_authorizes() {
-            let head = confirmed_head(&found, found.head().clone(), &answer, &self.request);
-            end = end.respond_with_object(found.confirmed(head));
-        }
-        if self.request.user().is_none() {
+        let own = self.confirm_for_client(&found, &answer);
+        let is_personal = self.request.user().is_some();
+        if !is_personal {
             self.stale = Some(stale);
             self.remove_stale(StatusCode::NOT_MODIFIED).await;
         }
-        end.into_step()
+        // At such a site, each waiting request has a permission of its own.
+        if self.request.site.origin_authorizes() {
+            return FlightEnd::found(found).into_step();
+        }
+        let outcome = if is_personal { FlightOutcome::Personal } else { FlightOutcome::Pass };
+        FlightEnd::new(outcome).respond_with_object(own).into_step()
     }
 
     fn continue_without_stale(&mut self, stale: &StoredObject, reason: &str) -> FlightStep {

@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::future::join_all;
-use http::header::{IF_MODIFIED_SINCE, IF_NONE_MATCH, SET_COOKIE};
+use http::header::SET_COOKIE;
 use http::{HeaderMap, Method, StatusCode};
+use shoal_http::caching::conditional::allows_not_modified;
 use shoal_http::caching::parts::{self, ObjectPart, PARTS_FROM_BYTES};
 use shoal_http::config::options::{InParts, SetCookie};
 use shoal_http::message::resume;
@@ -74,19 +75,15 @@ impl OriginFill<'_> {
         let site = &self.job.request.site;
         let FetchRequest { extent, range, conditions, .. } = &self.job.request;
         let range = range.as_ref();
+        // The stale copy's validators replace the client's, which only a stored response can then answer.
+        let loses_validators = self.job.stale.is_some() && allows_not_modified(conditions);
+        let may_pass_range =
+            !loses_validators && range.is_some_and(|range| !range.as_bytes().contains(&b','));
         self.chosen_range.range = match site.parts {
             _ if matches!(extent, Extent::Whole) => None,
             _ if self.job.request.policy.conditions == AllowedConditions::Slice => None,
             InParts::Off => None,
-            _ if range.is_some_and(|range| !range.as_bytes().contains(&b',')) => {
-                let mut own = conditions.clone();
-                if self.job.stale.is_some() {
-                    // Validate the stored response, not the client's copy.
-                    own.remove(IF_NONE_MATCH);
-                    own.remove(IF_MODIFIED_SINCE);
-                }
-                return own;
-            }
+            _ if may_pass_range => return conditions.clone(),
             InParts::All if range.is_none() => Some(0..parts::PART_BYTES),
             InParts::Ranges | InParts::All => parts::first_range_to_request(range),
         };

@@ -1,0 +1,92 @@
+//! Tests what each client gets when one of them revalidates a shared copy.
+
+use std::thread;
+use std::time::Duration;
+
+use crate::common::{OriginGate, ScriptedOrigin, answer, share_cluster, until};
+
+const DEADLINE: Duration = Duration::from_secs(30);
+const SHORT_LIVED: &str = "ETag: \"1\"\nCache-Control: max-age=3";
+const UNTIL_EXPIRED: Duration = Duration::from_millis(3_200);
+
+#[test]
+fn only_its_client_gets_the_cookie_and_the_headers_of_a_304() {
+    let cluster = share_cluster(2);
+    for (control, cookie) in [("private, max-age=3", "sid=ann"), ("max-age=3", "_ga=ann")] {
+        let origin = ScriptedOrigin::start(move |request, out| {
+            if !request.head.contains(cookie) {
+                return answer(request, out, 200, SHORT_LIVED, b"page");
+            }
+            let lines = format!("Cache-Control: {control}\nSet-Cookie: a=ann\nX-Token: ann");
+            answer(request, out, 304, &lines, b"")
+        });
+        let site = cluster.add_site(origin.url());
+        for (target, tag, status) in [("/first", "\"0\"", 200), ("/reload", "\"1\"", 304)] {
+            site.edge(0).get(target).unwrap();
+            thread::sleep(UNTIL_EXPIRED);
+            let headers = [("cookie", cookie), ("if-none-match", tag)];
+            let own = site.edge(0).request("GET", target, &headers).unwrap().head;
+            assert_eq!((own.status, origin.requests_for(target).len()), (status, 2), "{own:?}");
+            assert_eq!([own.header("cache-control"), own.header("set-cookie")], [control, "a=ann"]);
+            for node in [0, 1] {
+                let head = site.edge(node).get(target).unwrap().head;
+                let seen = ["cache-control", "set-cookie", "x-token"].map(|name| head.header(name));
+                assert_eq!(seen, ["max-age=3", "", ""], "{control} {target}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_private_304_confirms_nothing_for_waiting_clients() {
+    let cluster = share_cluster(2);
+    let gate = OriginGate::default();
+    let held = gate.clone();
+    let origin = ScriptedOrigin::start(move |request, out| {
+        if request.earlier_requests == 0 {
+            answer(request, out, 200, SHORT_LIVED, b"page")
+        } else if request.head.contains("sid=ann") {
+            held.wait();
+            answer(request, out, 304, "Cache-Control: private", b"")
+        } else {
+            answer(request, out, 403, "", b"members only")
+        }
+    });
+    let site = cluster.add_site(origin.url());
+    let get_status =
+        |cookie| site.edge(0).request("GET", "/", &[("cookie", cookie)]).unwrap().head.status;
+    assert_eq!(get_status("_ga=1"), 200);
+    thread::sleep(UNTIL_EXPIRED);
+    thread::scope(|scope| {
+        scope.spawn(|| assert_eq!(get_status("sid=ann"), 200));
+        until("the revalidation", DEADLINE, || (origin.requests() == 2).then_some(()));
+        scope.spawn(|| assert_eq!(get_status("sid=bob"), 403));
+        scope.spawn(|| assert_eq!(get_status("_ga=1"), 403));
+        // No event shows that a request has joined the flight.
+        thread::sleep(Duration::from_millis(500));
+        gate.open();
+    });
+}
+
+#[test]
+fn a_range_request_of_a_client_with_the_new_version_gets_a_304_despite_a_stale_copy() {
+    let cluster = share_cluster(2);
+    let origin = ScriptedOrigin::start(|request, out| {
+        let version = request.earlier_requests.min(1);
+        let lines = format!("ETag: \"{version}\"\nCache-Control: max-age=3");
+        let Some((first, last)) = request.range else {
+            return answer(request, out, 200, &lines, b"page");
+        };
+        let last = last.min(3);
+        let lines = format!("{lines}\nContent-Range: bytes {first}-{last}/4");
+        answer(request, out, 206, &lines, &b"page"[first..=last])
+    });
+    let site = cluster.add_site(origin.url());
+    assert_eq!(site.edge(0).get("/page").unwrap().body, b"page");
+    let head = until("the copy expires", DEADLINE, || {
+        let headers = [("range", "bytes=1-2"), ("if-none-match", "\"1\"")];
+        let head = site.edge(0).request("GET", "/page", &headers).unwrap().head;
+        (head.header("etag") == "\"1\"").then_some(head)
+    });
+    assert_eq!((head.status, origin.requests()), (304, 2));
+}
