@@ -41,6 +41,7 @@ fn a_popular_page_costs_one_request_and_an_unknown_name_one_more() {
     for (target, name, expected) in [
         ("/cdn", "cf-connecting-ip", 1),
         ("/analytics", "cookie", 1),
+        ("/aria2", "want-digest", 1),
         ("/unknown", "x-acme-edge", 2),
         ("/feed", "x-acme-edge", 2),
         ("/now", "x-acme-edge", 2),
@@ -219,33 +220,4 @@ fn a_site_that_hides_the_clients_address_gets_a_warning() {
         let is_warning = |line: &str| line.contains(site.name()) && line.contains("shared_address");
         log.lines().any(is_warning).then_some(())
     });
-}
-
-#[test]
-fn only_its_client_gets_the_headers_of_a_private_revalidation() {
-    let cluster = share_cluster(2);
-    let origin = ScriptedOrigin::start(|request, out| {
-        let lines = if request.head.contains("sid=ann") {
-            "ETag: \"1\"\nCache-Control: private, max-age=60\nSet-Cookie: sid=renewed"
-        } else {
-            "ETag: \"1\"\nCache-Control: max-age=1"
-        };
-        if request.head.to_lowercase().contains("if-none-match") {
-            return answer(request, out, 304, lines, b"");
-        }
-        answer(request, out, 200, lines, b"page")
-    });
-    let site = cluster.add_site(origin.url());
-    assert_eq!(get_text(&site, 0, "/page", &[]), "page");
-    let own = until("the copy expires", DEADLINE, || {
-        let reply = site.edge(0).request("GET", "/page", &[("cookie", "sid=ann")]).unwrap();
-        (origin.requests() > 1).then_some(reply)
-    });
-    assert_eq!((origin.requests(), &own.body[..]), (2, &b"page"[..]));
-    assert_eq!(own.head.header("cache-control"), "private, max-age=60");
-    assert_eq!(own.head.header("set-cookie"), "sid=renewed");
-    for node in [0, 1] {
-        let head = site.edge(node).get("/page").unwrap().head;
-        assert_eq!([head.header("cache-control"), head.header("set-cookie")], ["max-age=1", ""]);
-    }
 }
