@@ -309,3 +309,30 @@ fn a_node_that_copies_a_split_fill_serves_it_after_its_client_has_left() {
     let sent = sent.load(Ordering::Relaxed);
     assert!(sent < LENGTH + LENGTH / 4, "{sent} bytes of {LENGTH}");
 }
+
+#[test]
+fn the_ranges_of_a_download_have_one_version_although_the_file_is_replaced() {
+    let cluster = share_cluster(1);
+    let gate = OriginGate::default();
+    let held = gate.clone();
+    let origin = ScriptedOrigin::start(move |request, out| {
+        if request.earlier_requests > 0 {
+            return answer(request, out, 200, "cache-control: max-age=600\r\netag: \"2\"", b"new");
+        }
+        let lines = "cache-control: max-age=600\r\netag: \"1\"";
+        write!(out, "HTTP/1.1 200 OK\r\ncontent-length: {LENGTH}\r\n{lines}\r\n\r\n")?;
+        out.write_all(&FILE[..UNGATED_BYTES])?;
+        held.wait();
+        out.write_all(&FILE[UNGATED_BYTES..]).map(|()| AfterReply::Keep)
+    });
+    let site = cluster.add_site(origin.url());
+    std::thread::scope(|scope| {
+        scope.spawn(|| assert!(site.edge(0).get("/file").unwrap().body == *FILE));
+        until("the download", DEADLINE, || (origin.requests() > 0).then_some(()));
+        scope.spawn(|| assert_range(&site, 0, "/file", FOOTER));
+        until("a range request", DEADLINE, || (origin.requests() > 1).then_some(()));
+        // No event shows that the fill has decided to let the reader wait.
+        std::thread::sleep(Duration::from_millis(500));
+        gate.open();
+    });
+}

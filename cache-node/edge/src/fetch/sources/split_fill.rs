@@ -148,13 +148,19 @@ impl FlightJob {
 }
 
 /// Returns the body of a requested range, or what its absence says about further requests.
+///
+/// If the file has been replaced, readers wait for this fill. Their own requests would get the new version,
+/// and clients that join ranges do not compare them. A file cannot change under a digest in its URL.
 fn judge_answer(
     answer: Result<(Continuation, OriginResponse), FetchError>,
+    may_change: bool,
 ) -> Result<BodyStream, RangeSupport> {
     match answer {
+        Err(FetchError::OtherVersion { .. }) if may_change => Err(RangeSupport::Absent),
         Ok((Continuation::AtOffset, response)) => Ok(response.body),
         Ok((Continuation::FromStart, _)) => Err(RangeSupport::Absent),
         Ok((Continuation::Mismatch, response)) => Err(match response.status.as_u16() {
+            200 | 206 | 412 if may_change => RangeSupport::Absent,
             400 | 405 | 416 | 501 => RangeSupport::Absent,
             _ if resume::is_transient(response.status) => RangeSupport::Usable,
             _ => RangeSupport::ClientsOnly,
@@ -242,13 +248,13 @@ impl SplitFill<'_> {
             rest.request = rest.request.in_background();
         }
         self.job.inner.metrics.fill_splits.inc();
-        let answer = judge_answer(rest.request().await.inspect(|(_, response)| {
+        let answer = rest.request().await.inspect(|(_, response)| {
             if matches!(response.status.as_u16(), 429 | 503) {
                 let overloaded = &self.job.inner.split_connections.overloaded_at;
                 overloaded.lock().insert(self.job.request.site.budget_name(), clock::monotonic());
             }
-        }));
-        match answer {
+        });
+        match judge_answer(answer, self.job.request.policy.digest.is_none()) {
             Ok(body) => {
                 self.plan.lock().on_answer(id);
                 // From now on the fill depends on this range.

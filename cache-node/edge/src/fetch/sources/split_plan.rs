@@ -48,7 +48,7 @@ pub(super) const FIRST_SEGMENT: u32 = 0;
 pub(super) enum RangeSupport {
     /// They continue the object, or have failed only temporarily.
     Usable,
-    /// The origin sends no ranges, so readers can only wait.
+    /// The origin sends no ranges of this version, so readers can only wait.
     Absent,
     /// The fill cannot use them, but a client's own request may succeed.
     ClientsOnly,
