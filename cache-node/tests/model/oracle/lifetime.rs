@@ -77,8 +77,11 @@ pub(super) fn find_reuse_limits(
     let authorised = request.headers.has("authorization") && !path.starts_with("/.shoal/");
     let may_get_lifetime =
         is_anonymous || site.origin_authorises() || varies_by_user(request, ending);
-    let forced =
-        if last.status < 400 && may_get_lifetime { read_seconds(&ttl["forced_s"]) } else { None };
+    // The origin itself has given this response to everybody, so the site only changes its lifetime.
+    let is_published = !states(&["private", "no-store"])
+        && chain().all(|it| stated_lifetime(it).is_some_and(|lifetime| !lifetime.is_zero()));
+    let may_be_forced = last.status < 400 && (may_get_lifetime || is_published);
+    let forced = if may_be_forced { read_seconds(&ttl["forced_s"]) } else { None };
     // Shoal removes the cookies of the site's own account.
     let sets_cookie = last.headers.has("set-cookie") && !site.strips_cookies() && !ending.as_site;
     let hub_file = site.is_hub() && path.contains("/resolve/");
