@@ -21,7 +21,7 @@ use shoal_proto::{NodeId, ObjectId, ObjectKey, RpcError};
 use super::scan::StoreScan;
 use super::wait::estimate_transfer_time;
 use crate::clock;
-use crate::directory::{Directory, OTHERS_OBJECTS_MAX};
+use crate::directory::{Directory, FenceVerdict, OTHERS_OBJECTS_MAX};
 use crate::fetch::PULLED_COPIES_MAX;
 use crate::membership::owners::NodeRank;
 use crate::store::{Priority, Store};
@@ -185,7 +185,7 @@ impl HandoffRunner {
         } else if self.directory.view().nodes_staying().all(|node| node.id == me) {
             "there is nobody to give copies to: all other nodes are down or draining"
         } else {
-            "copies are being given away"
+            "handing off copies"
         }
     }
 
@@ -251,6 +251,13 @@ impl HandoffRunner {
         offered.into_iter().flatten().collect()
     }
 
+    /// Such an object gets only one attempt. If the purge overtook its fill, the index will never list a copy.
+    async fn is_softly_purged(&self, pending: &PendingObject) -> bool {
+        let Some(stored) = self.store.get_uncounted(&pending.key).await else { return false };
+        self.directory.verdict(stored.manifest().head()) == FenceVerdict::Stale
+            && !self.store.is_protected(&pending.key, pending.object)
+    }
+
     async fn offer(
         &self,
         mut pending: PendingObject,
@@ -258,6 +265,9 @@ impl HandoffRunner {
     ) -> Option<PendingObject> {
         if pending.accepted.is_some() {
             return Some(pending);
+        }
+        if pending.failures > 0 && self.is_softly_purged(&pending).await {
+            return None;
         }
         let plan = self.plan(NodeRank::new(&self.directory.view()), &pending, &[]);
         let CopyPlan::SendToOne(targets) = plan else { return Some(pending) };

@@ -7,7 +7,7 @@ use std::thread;
 use serde_json::Value;
 
 use crate::common::{
-    Cluster, ClusterSetup, FinishedCommand, Origin, ScriptedOrigin, answer, turn, until,
+    Cluster, ClusterSetup, FinishedCommand, Origin, OriginGate, ScriptedOrigin, answer, turn, until,
 };
 use std::time::Duration;
 
@@ -120,6 +120,28 @@ fn a_drain_does_not_wait_for_copies_of_replaced_versions() {
         until("the new version", DEADLINE, || (fetch(&cluster, 1, target) == b"new").then_some(()));
     }
     assert_eq!(status(&drain(&cluster, "node-0", &["--timeout", "30s"]))["state"], "drained");
+}
+
+#[test]
+fn a_drain_does_not_wait_for_a_fill_that_a_soft_purge_has_overtaken() {
+    let _turn = turn();
+    let folder = tempfile::tempdir().unwrap();
+    let gate = OriginGate::default();
+    let held = gate.clone();
+    let origin = ScriptedOrigin::start(move |request, out| {
+        held.wait();
+        answer(request, out, 200, "cache-control: max-age=600\netag: \"1\"", b"page")
+    });
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 2).start();
+    thread::scope(|scope| {
+        scope.spawn(|| fetch(&cluster, 0, "/page"));
+        until("the fill", DEADLINE, || origin.requests_for("/page").pop());
+        let url = format!("{}/page", cluster.edge_url(0));
+        let purge = cluster.control("node-0", &["purge", "--soft", &url]);
+        gate.open();
+        assert_eq!(purge.code, Some(0), "{}", purge.errors);
+    });
+    assert_eq!(status(&drain(&cluster, "node-0", &["--timeout", "45s"]))["state"], "drained");
 }
 
 /// After SIGTERM, a node keeps serving for a while with `Connection: close`, hands off its last
