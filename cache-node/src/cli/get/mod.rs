@@ -152,7 +152,7 @@ pub(super) fn run(args: &GetArgs) -> Result<(), CliError> {
 /// Explains a redirect. Its remedy replaces the node's advice on caching it, which would make a loop
 /// outlast its cause.
 fn add_redirect(report: &mut GetReport, sent: &HeaderMap) {
-    let url = apply_host_header(&report.url, sent);
+    let url = find_requested_url(&report.url, sent);
     report.redirect = redirect::explain_redirect(&url, sent, report);
     if report.redirect.as_ref().is_some_and(|it| it.remedy.is_some())
         && let Some(explained) = &mut report.explained
@@ -184,14 +184,14 @@ fn build_headers(args: &GetArgs) -> Result<HeaderMap, CliError> {
     Ok(headers)
 }
 
-/// The URL that the edge has seen: `-H 'Host: ...'` replaces its host.
-fn apply_host_header(url: &str, headers: &HeaderMap) -> String {
-    let host = headers.get(HOST).and_then(|host| host.to_str().ok());
-    let Some((host, (scheme, rest))) = host.zip(url.split_once("://")) else {
-        return url.to_owned();
-    };
-    let target = rest.find(['/', '?']).map_or("", |at| &rest[at..]);
-    format!("{scheme}://{host}{target}")
+/// The URL that the edge has seen: `Host` replaces its host, and `X-Forwarded-Proto: https` its scheme.
+fn find_requested_url(url: &str, headers: &HeaderMap) -> String {
+    let Some((scheme, rest)) = url.split_once("://") else { return url.to_owned() };
+    let (host, target) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
+    let read = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
+    let had_tls = read("x-forwarded-proto").is_some_and(|it| it.eq_ignore_ascii_case("https"));
+    let scheme = if had_tls { "https" } else { scheme };
+    format!("{scheme}://{}{target}", read(HOST.as_str()).unwrap_or(host))
 }
 
 fn parse_headers(lines: &[String]) -> Result<HeaderMap, CliError> {
@@ -216,7 +216,7 @@ async fn explain(
     let received = report.headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
     let wanted = EXPLANATION;
     let pairs: Vec<_> = sent.chain(received.filter(|(name, _)| *name == wanted.as_str())).collect();
-    let body = json!({ "url": apply_host_header(&args.url, headers), "headers": pairs });
+    let body = json!({ "url": find_requested_url(&args.url, headers), "headers": pairs });
     let is_stored = report.cache_status.iter().any(|handled| handled.stored);
     let mut attempts = 0;
     loop {
@@ -270,6 +270,18 @@ mod tests {
             let sent = request::send(&args, uri, &HeaderMap::new(), limit).await;
             let text = sent.unwrap_err().text();
             assert!(text.contains(&url) && text.contains("`edge.listen`"), "{text}");
+        }
+    }
+
+    #[test]
+    fn headers_change_the_explained_url() {
+        for (line, expected) in [
+            ("Accept: */*", "http://a.test/x?y"),
+            ("Host: b.test", "http://b.test/x?y"),
+            ("X-Forwarded-Proto: https", "https://a.test/x?y"),
+        ] {
+            let headers = parse_headers(&[line.to_owned()]).unwrap();
+            assert_eq!(find_requested_url("http://a.test/x?y", &headers), expected);
         }
     }
 
