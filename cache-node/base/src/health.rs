@@ -191,7 +191,7 @@ fn judge_states(members: &[ObservedMember<'_>]) -> Vec<HealthFinding> {
     };
     let findings = [
         warn("down", &down, "check the process and its log"),
-        warn("silent", &silent, "check the process, and the route to its admin listener"),
+        warn("silent", &silent, "check the process, and the route to the admin listener"),
         HealthFinding::for_members(HealthLevel::Info, "draining", &draining, "draining"),
         HealthFinding::for_members(HealthLevel::Info, "joining", &joining, "joining"),
         HealthFinding::for_members(HealthLevel::Info, "left", &left, "stopped or declared lost"),

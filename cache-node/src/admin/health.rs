@@ -60,7 +60,7 @@ fn judge_nodes(report: &ClusterReport) -> Vec<HealthFinding> {
     let stalled = find(Warning, "drain_stalled", "draining, and stalled", |it| {
         it.drain.as_ref().is_some_and(|drain| drain.stalled)
     });
-    let state = "caching as usual, but purges, site changes, pins and joins wait for a quorum";
+    let state = "caching as usual, but purges, site changes, pins and joins need a quorum";
     let caching = find(Info, "caching_without_quorum", state, |it| {
         it.knows_all_purges == Some(true) && it.mode.as_deref() == Some("pure")
     });

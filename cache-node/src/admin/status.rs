@@ -274,7 +274,7 @@ impl DrainStatus {
 
     /// Not draining.
     pub(crate) fn serving() -> Self {
-        Self::new("serving", "this node was not asked to drain")
+        Self::new("serving", "this node is not draining")
     }
 }
 

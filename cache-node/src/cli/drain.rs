@@ -105,10 +105,9 @@ mod tests {
             handed_off: 31,
             handed_off_bytes: 48 << 20,
             stalled: false,
-            why: "copies are being given away".to_owned(),
+            why: "handing off copies".to_owned(),
         };
-        let expected =
-            "draining: 120 objects left, 31 handed off (48 MiB); copies are being given away";
+        let expected = "draining: 120 objects left, 31 handed off (48 MiB); handing off copies";
         assert_eq!(format_status(&status), expected);
     }
 }

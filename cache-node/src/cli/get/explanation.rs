@@ -13,7 +13,7 @@ pub(super) fn format_explanation(report: &GetReport) -> String {
     let mut lines = vec![(
         "answer",
         format!(
-            "{status} over {version}, {size} in {took_ms:.1} ms (head after {first_byte_ms:.1} ms)"
+            "{status} over {version}, {size} in {took_ms:.1} ms (headers after {first_byte_ms:.1} ms)"
         ),
     )];
     let caches = report.cache_status.iter();
@@ -163,7 +163,7 @@ mod tests {
             redirect: None,
         };
         let expected = "\
-answer     200 over HTTP/1.1, 1.5 KiB in 2.5 ms (head after 1.2 ms)
+answer     200 over HTTP/1.1, 1.5 KiB in 2.5 ms (headers after 1.2 ms)
 from       shoal: hit (memory), fresh for 58 s more
 site       docs, origin http://o.test
 rule       No path rule matches.

@@ -375,7 +375,7 @@ mod tests {
         let leaving =
             report.members.iter_mut().find(|member| member.seen.name == "node-2").unwrap();
         leaving.seen.draining = true;
-        let drain = DrainStatus::new("draining", "copies are being given away");
+        let drain = DrainStatus::new("draining", "handing off copies");
         leaving.drain = Some(DrainStatus { objects_left: 1_234, ..drain });
         let mut watched = RateTracker::default();
         watched.record(report);

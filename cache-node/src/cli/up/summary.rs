@@ -106,7 +106,7 @@ impl LocalClusterSummary {
              token    {token_file}\n\
              {client}{fetch}\
              page     {admin}/\n\
-             look     shoal top --admin {admin}\n\
+             watch    shoal top --admin {admin}\n\
              {purge}\
              stop     Ctrl-C\n"
         )
@@ -201,7 +201,7 @@ logs     /data/logs
 token    /data/admin-token
 fetch    curl -i http://127.0.0.1:18080/
 page     http://127.0.0.1:18180/
-look     shoal top --admin http://127.0.0.1:18180
+watch    shoal top --admin http://127.0.0.1:18180
 purge    shoal purge http://127.0.0.1:18080/ --admin http://127.0.0.1:18180 --token-file /data/admin-token
 stop     Ctrl-C
 ";
