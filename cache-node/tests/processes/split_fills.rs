@@ -336,3 +336,22 @@ fn the_ranges_of_a_download_have_one_version_although_the_file_is_replaced() {
         gate.open();
     });
 }
+
+#[test]
+fn a_private_range_behind_a_redirect_is_fetched_once() {
+    let cluster = share_cluster(1);
+    let (store, gate) = start_store(FILE.clone(), 206, "");
+    gate.open();
+    let location = format!("location: {}/file", store.url().replace("127.0.0.1", "localhost"));
+    let origin = ScriptedOrigin::start(move |request, out| {
+        answer(request, out, 302, &format!("cache-control: max-age=600\r\n{location}"), b"")
+    });
+    let site =
+        cluster.add_site_with(origin.url(), json!({ "access": "origin", "follow": ["localhost"] }));
+    for _ in 0..2 {
+        assert_range(&site, 0, "/film", MIB..5 * MIB);
+    }
+    let ranges = store.requests_for("/file").into_iter().map(|it| it.range);
+    let transfers: Vec<_> = ranges.filter(|range| *range != Some((0, 0))).collect();
+    assert_eq!(transfers, [Some((MIB, 5 * MIB - 1))]);
+}

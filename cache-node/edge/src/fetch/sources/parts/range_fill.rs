@@ -18,6 +18,7 @@ use shoal_http::caching::freshness::ExchangeTimes;
 use shoal_http::caching::parts::{self, ObjectPart, PART_BYTES};
 use shoal_http::caching::storable::NotStorable;
 use shoal_http::message::resume::is_nearly_complete;
+use shoal_http::rewrite::follow::ContentSource;
 use shoal_proto::ObjectKey;
 use tokio::sync::{mpsc, watch};
 
@@ -50,6 +51,7 @@ type Feed = mpsc::Sender<BodyPiece>;
 /// The response metadata that each part's fill needs.
 pub(crate) struct PartSource {
     headers: HeaderMap,
+    source: ContentSource,
     times: ExchangeTimes,
     position: u64,
 }
@@ -57,7 +59,12 @@ pub(crate) struct PartSource {
 impl PartSource {
     pub(crate) fn new(classified: &ClassifiedResponse) -> Self {
         let ClassifiedResponse { response, times, position, .. } = classified;
-        Self { headers: response.headers.clone(), times: *times, position: *position }
+        Self {
+            headers: response.headers.clone(),
+            source: response.source,
+            times: *times,
+            position: *position,
+        }
     }
 
     /// Starts the fill of a part of `rest.whole` with this body, like [`FetcherState::start_part`].
@@ -76,7 +83,7 @@ impl PartSource {
                 length: Some(range.end - range.start),
                 body,
                 trailers: Trailers::default(),
-                source: Default::default(),
+                source: self.source,
             };
             // The whole response has already been classified.
             let times = self.times;
