@@ -251,7 +251,7 @@ impl HandoffRunner {
         offered.into_iter().flatten().collect()
     }
 
-    /// Such an object gets only one attempt. If the purge overtook its fill, the index will never list a copy.
+    /// Other nodes refuse such an object until a sweep has marked it as stale, which can take ten minutes.
     async fn is_softly_purged(&self, pending: &PendingObject) -> bool {
         let Some(stored) = self.store.get_uncounted(&pending.key).await else { return false };
         self.directory.verdict(stored.manifest().head()) == FenceVerdict::Stale

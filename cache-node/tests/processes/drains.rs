@@ -7,7 +7,7 @@ use std::thread;
 use serde_json::Value;
 
 use crate::common::{
-    Cluster, ClusterSetup, FinishedCommand, Origin, OriginGate, ScriptedOrigin, answer, turn, until,
+    Cluster, ClusterSetup, FinishedCommand, Origin, ScriptedOrigin, answer, turn, until,
 };
 use std::time::Duration;
 
@@ -123,24 +123,24 @@ fn a_drain_does_not_wait_for_copies_of_replaced_versions() {
 }
 
 #[test]
-fn a_drain_does_not_wait_for_a_fill_that_a_soft_purge_has_overtaken() {
+fn a_drain_does_not_wait_for_the_sweep_of_a_soft_purge() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
-    let gate = OriginGate::default();
-    let held = gate.clone();
-    let origin = ScriptedOrigin::start(move |request, out| {
-        held.wait();
+    let origin = ScriptedOrigin::start(|request, out| {
         answer(request, out, 200, "cache-control: max-age=600\netag: \"1\"", b"page")
     });
-    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 2).start();
-    thread::scope(|scope| {
-        scope.spawn(|| fetch(&cluster, 0, "/page"));
-        until("the fill", DEADLINE, || origin.requests_for("/page").pop());
-        let url = format!("{}/page", cluster.edge_url(0));
-        let purge = cluster.control("node-0", &["purge", "--soft", &url]);
-        gate.open();
-        assert_eq!(purge.code, Some(0), "{}", purge.errors);
+    // The sweep for the variants of a URL begins late.
+    let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, 2);
+    let cluster = setup.flags(&["--site", "key.headers=[\"accept\"]"]).start();
+    // A drained node takes no copy.
+    assert_eq!(status(&drain(&cluster, "node-1", &[]))["state"], "drained");
+    cluster.edge(0).request("GET", "/page", &[("accept", "*/*")]).unwrap();
+    until("the copy", DEADLINE, || {
+        (cluster.metric("node-0", "shoal_store_objects") > 0.0).then_some(())
     });
+    let url = format!("{}/page", cluster.edge_url(0));
+    assert_eq!(cluster.control("node-0", &["purge", "--soft", &url]).code, Some(0));
+    assert_eq!(drain(&cluster, "node-1", &["--cancel"]).code, Some(0));
     assert_eq!(status(&drain(&cluster, "node-0", &["--timeout", "45s"]))["state"], "drained");
 }
 
