@@ -46,7 +46,12 @@ pub(super) fn check_copies_outlast_failures(history: &RunHistory) -> Vec<RuleVio
         let endings = list_outcomes(history, &events.periods[0].state, request);
         let ending = endings.iter().rfind(|ending| ending.whole.edition.is_some())?;
         let limits = find_reuse_limits(site, request, ending)?;
+        // A response without any lifetime may be one user's, unless the origin calls it public.
+        let control = ending.whole.response.headers.get("cache-control").unwrap_or_default();
+        let is_shared =
+            !limits.fresh.is_zero() || limits.answers_waiting || control.contains("public");
         if is_temporary_failure(client.response.status)
+            && is_shared
             && limits.fresh.max(limits.if_error) >= LONG_LIFETIME
         {
             return Some(RuleViolation::unless_overloaded(

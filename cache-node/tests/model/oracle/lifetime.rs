@@ -8,6 +8,8 @@
 
 use std::time::Duration;
 
+use serde_json::Value;
+
 use super::reference::{UpstreamOutcome, strip_credentials};
 use super::site::{SiteRules, read_seconds};
 use crate::wire::{WireRequest, WireResponse};
@@ -56,6 +58,13 @@ pub(super) fn ends_in_digest(path: &str) -> bool {
     path.bytes().rev().take_while(u8::is_ascii_hexdigit).count() == 64
 }
 
+fn find_default_lifetime(ttl: &Value, status: u16) -> Option<Duration> {
+    match status {
+        200 => read_seconds(&ttl["default_s"]),
+        status => read_seconds(&ttl["negative_s"][status.to_string()]),
+    }
+}
+
 /// `None` if the answer to that request must not be stored.
 pub(super) fn find_reuse_limits(
     site: SiteRules<'_>,
@@ -97,10 +106,7 @@ pub(super) fn find_reuse_limits(
     {
         return None;
     }
-    let by_default = match last.status {
-        200 => read_seconds(&ttl["default_s"]),
-        status => read_seconds(&ttl["negative_s"][status.to_string()]),
-    };
+    let by_default = find_default_lifetime(&ttl, last.status);
     // A `private` response gets no default lifetime, also where the origin authorises each client.
     let by_default = if may_get_lifetime && !states(&["private"]) { by_default } else { None };
     let stated = chain().filter_map(remaining_lifetime).min();

@@ -175,7 +175,17 @@ impl ResponseCase<'_> {
         let resource = resource.map(|index| &world.scenario.resources[index]);
         // A login page or an echoed body does not match the digest in its URL.
         let lacks_digest = |past: &PastState<'_>| {
-            list_outcomes(self.history, past.state, &self.request).iter().any(|ending| {
+            let mut endings = list_outcomes(self.history, past.state, &self.request);
+            // As in `is_reusable`, the client may get what a guest can store, and so its failure too.
+            if !self.site.origin_authorises() {
+                let guest = strip_credentials(&self.request);
+                let is_shared =
+                    |it: &UpstreamOutcome| find_reuse_limits(self.site, &guest, it).is_some();
+                endings.extend(
+                    list_outcomes(self.history, past.state, &guest).into_iter().filter(is_shared),
+                );
+            }
+            endings.iter().any(|ending| {
                 let content = ending.whole.edition.map(|it| &world.scenario.resources[it.resource]);
                 ending.whole.response.status == 200
                     && !content.is_some_and(|it| it.names_its_digest())
