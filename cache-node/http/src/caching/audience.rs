@@ -179,7 +179,7 @@ pub fn decide_audience(
         && rules.forced_ttl_s.is_none()
         && has_site_lifetime(&rules, response.headers);
     if is_variant && is_session_page {
-        Audience::Client(NotStorable::Personal)
+        Audience::Client(NotStorable::Session)
     } else if (is_for_everybody && !needs_strip) || is_variant {
         Audience::Everybody
     } else if is_for_everybody || has_site_lifetime(&rules, response.headers) {

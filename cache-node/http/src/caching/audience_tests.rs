@@ -90,7 +90,7 @@ fn keyed_harmless_and_unsent_headers_are_not_credentials() {
 #[test]
 fn a_default_lifetime_does_not_freeze_the_pages_of_a_session() {
     let decide_for = |keys, response| decide(keys, "cookie: session=t", 200, response);
-    let personal = Audience::Client(NotStorable::Personal);
+    let personal = Audience::Client(NotStorable::Session);
     assert_eq!(decide_for("ttl.default_s = 9", "vary: Cookie"), personal);
     assert_eq!(decide_for("ttl.forced_s = 9", "vary: Cookie"), Audience::Everybody);
     let stated = "vary: Cookie | cache-control: max-age=9";

@@ -39,6 +39,9 @@ pub enum NotStorable {
     /// probably made for one user.
     #[error("made for one user")]
     Personal,
+    /// The response varies by a user's cookie, and has only the site's default lifetime.
+    #[error("made for one session")]
+    Session,
     /// The request had credentials, and the response needs the site's lifetime or `set_cookie`. The
     /// same response to a guest would be stored.
     #[error("the site shares it only for requests without credentials")]

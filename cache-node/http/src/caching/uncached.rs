@@ -109,7 +109,9 @@ impl UncachedReason {
             NotStorable::Status | NotStorable::Refused => Self::Status,
             NotStorable::NoStore => Self::NoStore,
             NotStorable::Private => Self::Private,
-            NotStorable::Authorization | NotStorable::GuestsOnly => Self::Credentials,
+            NotStorable::Authorization | NotStorable::GuestsOnly | NotStorable::Session => {
+                Self::Credentials
+            }
             NotStorable::SetCookie => Self::SetCookie,
             NotStorable::Vary => Self::Vary,
             NotStorable::TooLarge => Self::TooLarge,
