@@ -319,7 +319,8 @@ mod tests {
 
     #[test]
     fn an_upload_spares_other_paths_with_its_digest() {
-        let site = site("digests = true\naccess = 'origin'");
+        let text = "name = 'a'\nhosts = ['*']\norigin = 'http://o.test'\ndigests = true\naccess = 'origin'";
+        let site = Sites::new(vec![toml::from_str(text).unwrap()]).unwrap().get("a").unwrap();
         let [own, other] = ["a", "b"].map(|name| format!("/{name}/lfs/objects/{:064}", 0));
         let covers = |keys: &[ObjectKey], target| {
             keys_of_all_versions(&SECRET, &site, "edge", target).iter().any(|it| keys.contains(it))
