@@ -9,6 +9,7 @@ mod pair;
 pub mod results;
 
 use std::fs;
+use std::io::{self, Write};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Stdio;
@@ -21,7 +22,7 @@ use tokio::time::sleep;
 use super::offload::flags::OffloadSystem;
 use super::results::Server;
 use super::servers::{fetch, require_program};
-use super::{HttpScenario, PROBE_PATH, SETTLE_TIME, configs, write_random_file};
+use super::{HttpScenario, PIECE_BYTES, PROBE_PATH, SETTLE_TIME, configs, write_random_file};
 use crate::connection::BenchConnection;
 use crate::ports::free_address;
 use crate::runner::log_progress;
@@ -30,6 +31,8 @@ use results::{FileDownload, FileSource};
 
 /// The default of `--size`.
 pub(super) const DEFAULT_FILE_BYTES: u64 = 1 << 30;
+/// Most free memory that is used once before each download.
+const WARMED_BYTES_MAX: u64 = 1_280 << 20;
 const FILE_PATH: &str = "/large";
 /// How long one download may take, in seconds.
 const DOWNLOAD_DEADLINE_S: u64 = 3_600;
@@ -80,6 +83,7 @@ async fn measure_download(
     file_bytes: u64,
 ) -> Result<FileDownload> {
     let edge = pair.edges[usize::from(source == FileSource::Peer)];
+    warm_free_memory(folder, file_bytes).context("cannot write a temporary file")?;
     let before = pair.read_usage();
     let (elapsed_s, head) = download_with_curl(edge, file_bytes).await?;
     let expected = match (pair.server, source) {
@@ -101,6 +105,16 @@ async fn measure_download(
         cpu_s_per_gb: after.cpu.saturating_sub(before.cpu).as_secs_f64() * 1e9 / file_bytes as f64,
         rss_peak_bytes: after.rss_peak_bytes,
     })
+}
+
+/// Fills pages of the page cache, and frees them. A virtual machine may return idle memory to its host,
+/// and its next use then costs more than the download. Without this step, only the server that starts
+/// right after the last round's files were deleted would avoid that cost.
+fn warm_free_memory(folder: &Path, file_bytes: u64) -> io::Result<()> {
+    let piece = vec![1; PIECE_BYTES as usize];
+    let mut file = tempfile::tempfile_in(folder)?;
+    let pieces = (2 * file_bytes).min(WARMED_BYTES_MAX).div_ceil(PIECE_BYTES);
+    (0..pieces).try_for_each(|_| file.write_all(&piece))
 }
 
 /// Both servers deliver faster than a slow disk writes. That backlog must not fall into the next download.
