@@ -293,11 +293,12 @@ impl PartialObject {
         if !self.has_chunk(index) {
             return Err(StoreError::NoChunk { key: self.head.key, chunk: index });
         }
-        if let Some(done) = done {
-            return done.read_chunk(index).await.map(|(chunk, _)| chunk);
-        }
         if let Some(chunk) = self.shared.disk.memory.chunk(self.body.id(), index) {
             return Ok(chunk);
+        }
+        self.note_cached(index);
+        if let Some(done) = done {
+            return done.read_chunk(index).await.map(|(chunk, _)| chunk);
         }
         let partial = Arc::clone(self);
         self.shared.run("store-read", move |_| partial.read_blocking(index)).await

@@ -57,9 +57,8 @@ impl ChunkWrite {
             .prepare(bytes as u64)
             .and_then(|()| file.write_at(&data, partial.offset(index)))
             .map_err(|error| error.while_writing(&partial.shared.dir, bytes as u64))?;
-        let memory = &partial.shared.disk.memory;
-        memory.forget_chunks(file.id, partial.passing.take_read_chunks());
-        memory.put_chunk(file.id, index, data);
+        partial.note_cached(index);
+        partial.shared.disk.memory.put_chunk(file.id, index, data);
         let is_new = partial.record(index, bytes, hash, growth);
         drop(turn);
         partial.sync_when_due(bytes as u64);
@@ -83,6 +82,12 @@ impl PartialObject {
         let growth = self.reserve_growth(index, data.len() as u64).await.ok()?;
         let data = self.shared.disk.bodies.buffers.count(data.clone());
         Some(ChunkWrite { partial: Arc::clone(self), index, data, growth })
+    }
+
+    /// Records that a chunk enters the memory cache, where it may replace an older one.
+    pub(super) fn note_cached(&self, index: u32) {
+        let older = self.passing.rotate_cached(index, self.head.chunk_size);
+        self.shared.disk.memory.forget_chunks(self.body.id(), older.into_iter());
     }
 
     /// Reserves a chunk's space, unless the whole length was reserved.

@@ -6,13 +6,11 @@
 //! of the slowest reader. The edge limits how long a client may pause. This module knows neither
 //! the disk nor the budget.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use shoal_proto::limits::CHUNKS_MAX;
 use shoal_proto::{ChunkHash, Manifest};
 use tokio::sync::Notify;
 
@@ -24,9 +22,8 @@ use crate::lock;
 const HELD_CHUNKS_MAX: usize = 8;
 /// How long to wait for an expected reader, or for other nodes to fetch a chunk.
 const READER_WAIT: Duration = Duration::from_secs(5);
-/// Number of chunks behind the slowest reader of a growing object that stay in the memory cache,
-/// for other nodes that lag behind.
-pub(crate) const CACHED_BEHIND_READERS_CHUNKS: u32 = 64;
+/// The bytes of a growing object that stay in the memory cache for each of its readers.
+pub(crate) const CACHED_BYTES_PER_READER: usize = 32 * 1024 * 1024;
 
 /// The chunks of one object that are held in memory, and their readers.
 #[derive(Debug, Default)]
@@ -50,8 +47,8 @@ struct PassThroughWindow {
     has_followers: bool,
     /// Other nodes have fetched nothing for [`READER_WAIT`], so they are ignored.
     ignores_followers: bool,
-    /// The chunks before this one were returned by [`PassThrough::take_read_chunks`].
-    read_until: u32,
+    /// The chunks that were added to the memory cache, the oldest first.
+    cached: VecDeque<u32>,
 }
 
 #[derive(Debug)]
@@ -135,15 +132,17 @@ impl PassThrough {
         lock(&self.window).dropped.contains(&index)
     }
 
-    /// Returns the chunks that all readers have left far behind, each only once. The memory cache
-    /// drops them, so that one large download neither fills it nor needs new pages for every chunk.
-    pub(crate) fn take_read_chunks(&self) -> Range<u32> {
+    /// Records a chunk in the memory cache, and returns the older ones that the cache should drop. One
+    /// large download thus neither fills the cache nor needs new pages for every chunk.
+    pub(crate) fn rotate_cached(&self, index: u32, chunk_size: u32) -> Vec<u32> {
         let mut window = lock(&self.window);
-        // A reader of a range may wait beyond the last possible chunk.
-        let slowest = window.readers.values().min().map_or(0, |chunk| CHUNKS_MAX.min(*chunk));
-        let from = window.read_until;
-        window.read_until = from.max(slowest.saturating_sub(CACHED_BEHIND_READERS_CHUNKS));
-        from..window.read_until
+        if window.readers.is_empty() {
+            return Vec::new();
+        }
+        window.cached.push_back(index);
+        let kept = window.readers.len() * CACHED_BYTES_PER_READER / chunk_size as usize;
+        let excess = window.cached.len().saturating_sub(kept);
+        window.cached.drain(..excess).collect()
     }
 
     /// Changes the window, and wakes all waiters.

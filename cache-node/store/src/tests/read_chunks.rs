@@ -1,33 +1,30 @@
 //! A large object that is read while it is filled does not occupy the memory cache.
 
 use super::*;
-use crate::partial::pass_through::CACHED_BEHIND_READERS_CHUNKS;
+use crate::partial::pass_through::CACHED_BYTES_PER_READER;
 
 #[tokio::test]
-async fn chunks_leave_memory_far_behind_the_slowest_reader_and_stay_readable() {
+async fn memory_does_not_grow_with_an_object_whose_reader_lags_behind() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), 128 * MIB, 64 * MIB).await;
-    let count = CACHED_BEHIND_READERS_CHUNKS + 4;
+    let kept = CACHED_BYTES_PER_READER / CHUNK;
+    let count = kept as u32 + 8;
     let chunk = body(1, CHUNK);
     let hash = ChunkHash::from_chunk(&chunk);
     let partial = store.begin(head(1, Some(count as usize * CHUNK))).await.unwrap();
-    let first_cached =
-        || (0..count).find(|index| store.shared.disk.memory.has_chunk(partial.body.id(), *index));
-    for index in 0..count - 3 {
+    let is_cached = |index: &u32| store.shared.disk.memory.has_chunk(partial.body.id(), *index);
+    let _reader = partial.begin_reading(0);
+    for index in 0..count {
         partial.put_chunk(index, chunk.clone(), hash).await.unwrap();
     }
-    assert_eq!(first_cached(), Some(0), "an object without readers stays in memory");
-    let slow = partial.begin_reading(0);
-    let fast = partial.begin_reading(count - 3);
-    partial.put_chunk(count - 3, chunk.clone(), hash).await.unwrap();
-    assert_eq!(first_cached(), Some(0), "the slow reader needs all chunks");
-    fast.advance(count - 2);
-    drop(slow);
-    partial.put_chunk(count - 2, chunk.clone(), hash).await.unwrap();
-    assert_eq!(first_cached(), Some(2));
+    assert!((0..count).filter(is_cached).eq(8..count));
     assert!(partial.read_chunk(0).await.unwrap() == chunk);
-    partial.put_chunk(count - 1, chunk.clone(), hash).await.unwrap();
-    assert_eq!(first_cached(), Some(0), "a chunk that was read again stays in memory");
+    partial.finish(u64::from(count) * CHUNK as u64).await.unwrap();
+    assert!(partial.read_chunk(1).await.unwrap() == chunk);
+    assert!((0..count).filter(is_cached).eq((0..2).chain(10..count)));
+    let _second = partial.begin_reading(0);
+    partial.read_chunk(2).await.unwrap();
+    assert_eq!((0..count).filter(is_cached).count(), kept + 1, "each reader has its share");
 }
 
 #[tokio::test]
