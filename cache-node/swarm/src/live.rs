@@ -81,6 +81,8 @@ pub struct Live {
     direct_followers: Semaphore,
     progress: watch::Sender<LiveProgress>,
     followers: AtomicU32,
+    /// Each [`OutgoingChunk`] holds a reference.
+    outgoing: Arc<()>,
     readers: watch::Sender<u32>,
     /// Whether the writer stopped because there were no readers.
     is_unread: AtomicBool,
@@ -88,6 +90,18 @@ pub struct Live {
     pub(crate) is_finishing: AtomicBool,
     /// Counts the calls of [`Live::note_work`].
     pub(crate) work: AtomicU64,
+}
+
+/// A chunk for another node, until the operating system has taken it.
+struct OutgoingChunk {
+    data: Bytes,
+    _counted: Arc<()>,
+}
+
+impl AsRef<[u8]> for OutgoingChunk {
+    fn as_ref(&self) -> &[u8] {
+        &self.data
+    }
 }
 
 impl Deref for Live {
@@ -118,6 +132,7 @@ impl Live {
             direct_followers: Semaphore::new(DIRECT_FOLLOWERS_MAX),
             progress: watch::Sender::default(),
             followers: AtomicU32::new(0),
+            outgoing: Arc::default(),
             readers: watch::Sender::default(),
             is_unread: AtomicBool::new(false),
             work: AtomicU64::new(0),
@@ -277,7 +292,12 @@ impl Live {
     pub(super) async fn send_chunk(&self, index: u32) -> Result<Bytes, StoreError> {
         let data = self.read_chunk(index).await?;
         self.note_sent(index);
-        Ok(data)
+        Ok(Bytes::from_owner(OutgoingChunk { data, _counted: Arc::clone(&self.outgoing) }))
+    }
+
+    /// Whether a chunk waits for the link to another node.
+    pub fn is_uploading(&self) -> bool {
+        Arc::strong_count(&self.outgoing) > 1
     }
 
     /// Whether other nodes get chunks from this object: while it grows, and afterwards if it was

@@ -226,7 +226,7 @@ impl SplitFill<'_> {
         {
             self.withheld.send_replace(Some(WithheldChunk { index, data: None }));
         }
-        plan.is_followed = self.live.followers() > 0;
+        plan.is_uploading = self.live.is_uploading();
         let actions = plan.on_tick(&wanted, spare);
         self.live.decline_chunks(actions.declined);
         Ok(actions.requests)

@@ -34,10 +34,11 @@ const BLOCKED_REACH_TICKS: u64 = 100;
 const WINDOW_TICKS: u64 = 10;
 /// Only a segment that needs longer is split for speed. It is also the period of adjusting the width.
 const LONG_TICKS: u64 = 40;
-/// A failed trial is repeated only if the rest of the fill takes this many times as long as the trial.
-const RETRIAL_FACTOR: u64 = 4;
-/// The same with followers. A trial delays their next chunks, and on full links they never catch up.
-const FOLLOWED_RETRIAL_FACTOR: u64 = 64;
+/// A trial runs only if the rest of the fill takes this many times as long as the trial.
+const TRIAL_FACTOR: u64 = 4;
+/// The same if the link to the followers is busy. A trial delays their next chunks, and they would never
+/// catch up. Nor would a faster fill help them much.
+const UPLOADING_TRIAL_FACTOR: u64 = 128;
 /// The pause after a temporary failure, which doubles each time.
 const RETRY_TICKS: u64 = 20;
 /// The segment of the response with which the fill began.
@@ -122,8 +123,10 @@ enum SpeedPhase {
 /// The segments of one fill.
 pub(super) struct SplitPlan {
     chunk_bytes: u64,
-    /// Other nodes follow the fill.
-    pub(super) is_followed: bool,
+    /// A chunk waits for the link to a follower.
+    pub(super) is_uploading: bool,
+    ticks: u64,
+    uploading_ticks: u64,
     is_large: bool,
     support: RangeSupport,
     /// In the order of their chunks.
@@ -145,7 +148,9 @@ impl SplitPlan {
     pub(super) fn new(chunks: Range<u32>, chunk_bytes: u64, support: RangeSupport) -> Self {
         Self {
             chunk_bytes,
-            is_followed: false,
+            is_uploading: false,
+            ticks: 0,
+            uploading_ticks: 0,
             is_large: chunks.len() as u64 * chunk_bytes >= PARTS_FROM_BYTES,
             support,
             segments: vec![FillSegment { id: FIRST_SEGMENT, chunks, ..FillSegment::default() }],
@@ -286,6 +291,8 @@ impl SplitPlan {
     /// connections that the site allows for speed.
     pub(super) fn on_tick(&mut self, wanted: &[u32], spare: usize) -> SplitActions {
         self.pause_ticks = self.pause_ticks.saturating_sub(1);
+        self.ticks += 1;
+        self.uploading_ticks += u64::from(self.is_uploading);
         self.window.ticks += 1;
         let is_blocked = self.list_open().any(|segment| segment.is_blocked);
         self.window.blocked_ticks += u64::from(is_blocked);
@@ -345,8 +352,9 @@ impl SplitPlan {
             SpeedPhase::Trial { id, .. } if self.is_pending(id) => {}
             SpeedPhase::Trial { single_rate, total_rate, missing_bytes, .. } => {
                 let limit_ticks = self.window_ticks + self.window_ticks / 5;
-                // A new connection may start slowly, so a higher total counts too.
-                if missing_bytes == 0 || bytes > (total_rate + single_rate / 3) * limit_ticks {
+                // Only the total counts, since a new connection may take most of a full link.
+                let judged_ticks = if missing_bytes == 0 { ticks } else { limit_ticks };
+                if bytes > (total_rate + single_rate / 3) * judged_ticks {
                     self.phase = SpeedPhase::Parallel { single_rate };
                 } else if ticks >= limit_ticks {
                     self.phase = SpeedPhase::Measuring;
@@ -394,8 +402,7 @@ impl SplitPlan {
         }
     }
 
-    /// Requests three quarters of what one connection has just delivered. On a shared link, the new
-    /// connection gets only half of that rate, and misses the trial's limit.
+    /// Requests three quarters of what one connection has just delivered.
     fn begin_trial(
         &mut self,
         chunks: Range<u32>,
@@ -403,8 +410,9 @@ impl SplitPlan {
         open: usize,
     ) -> Vec<SplitRequest> {
         let RateWindow { ticks, blocked_ticks, bytes } = self.window;
-        let factor = if self.is_followed { FOLLOWED_RETRIAL_FACTOR } else { RETRIAL_FACTOR };
-        let is_affordable = ticks == WINDOW_TICKS || left_ticks >= factor * ticks;
+        let is_link_busy = self.is_uploading || 3 * self.uploading_ticks > self.ticks;
+        let factor = if is_link_busy { UPLOADING_TRIAL_FACTOR } else { TRIAL_FACTOR };
+        let is_affordable = left_ticks >= factor * ticks;
         if ticks != self.window_ticks || 2 * blocked_ticks >= ticks || !is_affordable {
             return Vec::new();
         }

@@ -15,7 +15,7 @@ struct SimulatedOrigin {
     connections_max: usize,
     refusal: RangeSupport,
     spare: usize,
-    is_followed: bool,
+    is_uploading: bool,
     wanted: &'static [u32],
 }
 
@@ -24,7 +24,7 @@ const LIMITED: SimulatedOrigin = SimulatedOrigin {
     connections_max: 100,
     refusal: RangeSupport::Usable,
     spare: 100,
-    is_followed: true,
+    is_uploading: false,
     wanted: &[],
 };
 
@@ -66,7 +66,7 @@ impl SimulatedFill {
 
 fn simulate(origin: &SimulatedOrigin) -> SimulatedFill {
     let mut plan = SplitPlan::new(0..CHUNKS, CHUNK, RangeSupport::Usable);
-    plan.is_followed = origin.is_followed;
+    plan.is_uploading = origin.is_uploading;
     let mut fill = SimulatedFill::default();
     fill.connections.insert(FIRST_SEGMENT, 0);
     while !plan.is_complete() {
@@ -100,12 +100,24 @@ fn a_limit_per_connection_is_overcome() {
 }
 
 #[test]
-fn a_full_link_costs_one_trial() {
-    let fill = simulate(&SimulatedOrigin { link: 1, ..LIMITED });
-    assert_eq!(fill.requests, 1);
-    assert!(fill.arrivals[&200] <= 201 + WINDOW_TICKS);
-    let alone = simulate(&SimulatedOrigin { link: 1, is_followed: false, ..LIMITED });
-    assert_eq!(alone.requests, 2, "without followers, the trial is repeated");
+fn a_full_link_costs_two_trials_and_none_if_followers_wait_for_their_link() {
+    assert_eq!(simulate(&SimulatedOrigin { link: 1, ..LIMITED }).requests, 2);
+    let fill = simulate(&SimulatedOrigin { link: 1, is_uploading: true, ..LIMITED });
+    assert_eq!((fill.requests, fill.arrivals[&200]), (0, 201));
+}
+
+#[test]
+fn a_trial_that_only_displaces_the_first_connection_fails() {
+    let mut plan = SplitPlan::new(0..CHUNKS, CHUNK, RangeSupport::Usable);
+    let mut newest = FIRST_SEGMENT;
+    for _ in 0..3 * WINDOW_TICKS {
+        plan.count_bytes(newest, CHUNK);
+        for request in plan.on_tick(&[], 100).requests {
+            plan.on_answer(request.id);
+            newest = request.id;
+        }
+    }
+    assert_eq!(newest, FIRST_SEGMENT + 1);
 }
 
 #[test]
