@@ -232,3 +232,53 @@ fn nodes_that_are_cut_off_serve_fresh_content_whatever_the_origin_does() {
     plain.set(WORKS);
     plain.until_validating(0, true);
 }
+
+#[test]
+fn a_private_304_for_a_peers_expired_copy_answers_no_waiting_client() {
+    let cluster = reserve_cluster(4);
+    let gate = OriginGate::default();
+    let held = gate.clone();
+    let origin = ScriptedOrigin::start(move |request, out| {
+        if request.header("cookie").is_empty() {
+            let lines = "ETag: \"1\"\nCache-Control: max-age=4";
+            return answer(request, out, 200, lines, &build_body("large"));
+        }
+        if request.head.contains("sid=eve") {
+            held.wait();
+            return answer(request, out, 503, "", b"busy");
+        }
+        if !request.head.contains("sid=ann") {
+            return answer(request, out, 403, "", b"members only");
+        }
+        let status = if request.header("if-none-match").is_empty() { 200 } else { 304 };
+        answer(request, out, status, "Cache-Control: private", &build_body("large"))
+    });
+    let site = cluster.add_site(origin.url());
+    // Node 1 gets the second copy of only some of them.
+    let targets = ["/a", "/b", "/c", "/d", "/e", "/f"];
+    for target in targets {
+        assert_eq!(site.edge(0).get(target).unwrap().head.status, 200);
+    }
+    let probe = SwitchedSite::add(&cluster, json!({}));
+    cluster.until_witnesses_are_known();
+    for name in ["super-0", "node-2", "node-3"] {
+        cluster.kill(name);
+    }
+    until_pure(&cluster, 2);
+    probe.until_validating(1, true);
+    thread::scope(|scope| {
+        // The first validation holds up the next flight, which the other two clients share.
+        for (cookie, status) in [("sid=eve", 503), ("sid=ann", 200), ("sid=bob", 403)] {
+            for target in targets {
+                let mut edge = site.edge(1);
+                scope.spawn(move || {
+                    let reply = edge.request("GET", target, &[("cookie", cookie)]).unwrap();
+                    assert_eq!(reply.head.status, status, "{cookie}");
+                });
+            }
+            // No event shows that a request has joined a flight.
+            thread::sleep(Duration::from_millis(50));
+        }
+        gate.open();
+    });
+}

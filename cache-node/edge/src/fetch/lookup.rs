@@ -246,8 +246,9 @@ impl Fetcher {
         {
             return Ok(ReadState::Pass);
         }
-        let (mut outcome, flight) =
-            flights.join(request.key, self.inner.trusts_copies_for(request));
+        let trusts_copies = self.inner.trusts_copies_for(request);
+        let joined_ms = clock::unix_ms();
+        let (mut outcome, flight) = flights.join(request.key, trusts_copies);
         let waited = matches!(*outcome.borrow(), FlightOutcome::Pending);
         let mut own_response = None;
         if let Some(flight) = flight {
@@ -304,7 +305,10 @@ impl Fetcher {
             }
             FlightOutcome::Found(found) => {
                 let facts = self.inner.collect_facts_for(request, found.head());
-                share_flight_result(found, waited, facts)
+                // On a node that is cut off, the origin may have confirmed an older copy for one client alone.
+                let is_for_all =
+                    trusts_copies || found.head().freshness.response_time_ms >= joined_ms;
+                share_flight_result(found, waited && is_for_all, facts)
             }
             FlightOutcome::Failed(error) => return Err(error),
             FlightOutcome::Personal if request.user().is_none() => ReadState::Join,
