@@ -210,6 +210,10 @@ fn check_application(cluster: &Cluster) {
     let origin =
         ScriptedOrigin::start(|request, out| match request.target.split('?').next().unwrap() {
             "/" => echo(request, out, 200, "cache-control: max-age=600\r\nvary: cookie\r\n"),
+            "/static/flask.css" => echo(request, out, 200, "cache-control: no-cache\r\n"),
+            "/static/express.css" => {
+                echo(request, out, 200, "cache-control: public, max-age=0\r\n")
+            }
             _ => echo(request, out, 200, ""),
         });
     let site = RecipeSite::set(cluster, "app", &origin);
@@ -222,9 +226,11 @@ fn check_application(cluster: &Cluster) {
     site.assert_bypassed("/", "sessionid=1");
     assert_eq!(text(&site.get("/", &[("cookie", "_ga=2; _fbp=3")])), text(&page));
     assert!(text(&site.get("/form", &[("cookie", "csrftoken=4")])).contains("csrftoken=4"));
-    let style = site.get_hit("/static/a.css", &[("cookie", "sessionid=1")]);
-    assert!(!text(&style).contains("sessionid"), "{}", text(&style));
-    site.await_coding("/static/a.css", "br");
+    for target in ["/static/a.css", "/static/flask.css", "/static/express.css"] {
+        let style = site.get_hit(target, &[("cookie", "sessionid=1")]);
+        assert!(!text(&style).contains("sessionid"), "{}", text(&style));
+        site.await_coding(target, "br");
+    }
 }
 
 fn check_wordpress(cluster: &Cluster) {
