@@ -15,7 +15,7 @@ use super::freshness::{ExchangeTimes, freshness};
 use super::response_facts::{NotStorable, ResponseFacts};
 use super::serve::is_ever_fresh;
 use super::vary::LOGIN_HEADERS;
-use crate::config::known_names::is_analytics_cookie;
+use crate::config::known_names::{is_analytics_cookie, is_setting_cookie};
 use crate::config::options::SetCookie;
 use crate::config::rules::{CachingRules, LifetimeMode};
 use crate::hash::add_part;
@@ -38,7 +38,11 @@ pub enum Audience {
 /// cookies, unless the site has them in its key, declares them harmless or does not send them. A client
 /// that sends none of these headers is a *guest*.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ClientCredentials(Vec<HeaderName>);
+pub struct ClientCredentials {
+    names: Vec<HeaderName>,
+    /// Some cookie is neither shared nor a known setting.
+    may_have_session: bool,
+}
 
 impl ClientCredentials {
     /// Finds the credentials among the headers for an origin.
@@ -55,26 +59,28 @@ impl ClientCredentials {
         };
         let mut names: Vec<_> = headers.keys().filter(is_credential).cloned().collect();
         names.sort_unstable_by(|one, other| one.as_str().cmp(other.as_str()));
-        Self(names)
+        let is_known = |pair| is_shared_cookie(site, pair) || is_setting_cookie(pair);
+        let may_have_session = names.contains(&COOKIE) && !split_cookies(headers).all(is_known);
+        Self { names, may_have_session }
     }
 
     /// Whether the request has no credentials.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.names.is_empty()
     }
 
     /// The names of the headers, in alphabetical order.
     pub(crate) fn list_names(&self) -> Vec<&str> {
-        self.0.iter().map(HeaderName::as_str).collect()
+        self.names.iter().map(HeaderName::as_str).collect()
     }
 
     /// Whether the client has logged in by `Authorization`.
     pub fn has_authorization(&self) -> bool {
-        self.0.contains(&AUTHORIZATION)
+        self.names.contains(&AUTHORIZATION)
     }
 
     pub(super) fn has_cookie(&self) -> bool {
-        self.0.contains(&COOKIE)
+        self.names.contains(&COOKIE)
     }
 
     /// The credentials that do not select the response by `Vary`. The others are part of the key
@@ -84,12 +90,15 @@ impl ClientCredentials {
         let is_varied = |name: &HeaderName| {
             hop::members(response, &VARY).any(|it| it.eq_ignore_ascii_case(name.as_ref()))
         };
-        Self(self.0.iter().filter(|name| !is_varied(name)).cloned().collect())
+        Self {
+            names: self.names.iter().filter(|name| !is_varied(name)).cloned().collect(),
+            may_have_session: self.may_have_session && !is_varied(&COOKIE),
+        }
     }
 
     /// Removes the credentials from the headers in which they were found.
     pub fn remove(&self, site: &Site, headers: &mut HeaderMap) {
-        for name in &self.0 {
+        for name in &self.names {
             if name == COOKIE {
                 retain_cookies(headers, |pair| is_shared_cookie(site, pair));
             } else {
@@ -100,13 +109,13 @@ impl ClientCredentials {
 
     /// The headers other than `Cookie`.
     pub(super) fn list_headers(&self) -> impl Iterator<Item = &HeaderName> {
-        self.0.iter().filter(|name| *name != COOKIE)
+        self.names.iter().filter(|name| *name != COOKIE)
     }
 
     /// Keeps only the cookies.
     #[must_use]
     pub fn only_cookies(mut self) -> Self {
-        self.0.retain(|name| name == COOKIE);
+        self.names.retain(|name| name == COOKIE);
         self
     }
 
@@ -116,7 +125,7 @@ impl ClientCredentials {
             return None;
         }
         let mut hasher = blake3::Hasher::new();
-        for name in &self.0 {
+        for name in &self.names {
             add_part(&mut hasher, name.as_ref());
             headers.get_all(name).iter().for_each(|line| add_part(&mut hasher, line.as_bytes()));
         }
@@ -175,7 +184,7 @@ pub fn decide_audience(
         && response.headers.contains_key(SET_COOKIE)
         && !stated.allows_authorized;
     // Frameworks add `Vary: Cookie` to a user's own pages. A default lifetime would hide that user's changes.
-    let is_session_page = credentials.has_cookie()
+    let is_session_page = credentials.may_have_session
         && rules.forced_ttl_s.is_none()
         && has_site_lifetime(&rules, response.headers);
     if is_variant && is_session_page {

@@ -102,6 +102,16 @@ fn a_default_lifetime_does_not_freeze_the_pages_of_a_session() {
 }
 
 #[test]
+fn a_language_cookie_selects_a_shared_variant_only_by_vary() {
+    let decide_for = |request, response| decide("ttl.default_s = 9", request, 200, response);
+    assert_eq!(decide_for("cookie: lang=de; _ga=1", "vary: Cookie"), Audience::Everybody);
+    assert_eq!(decide_for("cookie: lang=de", ""), Audience::Client(NotStorable::GuestsOnly));
+    for request in ["cookie: lang=de; sid=1", "cookie: lang=de, sid=1"] {
+        assert_eq!(decide_for(request, "vary: Cookie"), Audience::Client(NotStorable::Session));
+    }
+}
+
+#[test]
 fn a_response_that_sets_a_cookie_is_one_clients() {
     let response = "cache-control: public, max-age=60 | set-cookie: guest=1";
     for keys in ["", "ttl.forced_s = 9", "access = \"origin\""] {

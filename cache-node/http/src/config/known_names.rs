@@ -22,6 +22,7 @@ pub(crate) enum NameKind {
     Context,
     Login,
     Cookie,
+    Setting,
     Parameter,
 }
 
@@ -40,7 +41,7 @@ static HEADERS: LazyLock<Vec<KnownName>> = LazyLock::new(|| {
     ])
 });
 static COOKIES: LazyLock<Vec<KnownName>> =
-    LazyLock::new(|| read_table(&[("cookie ", NameKind::Cookie)]));
+    LazyLock::new(|| read_table(&[("cookie ", NameKind::Cookie), ("setting ", NameKind::Setting)]));
 static PARAMETERS: LazyLock<Vec<KnownName>> =
     LazyLock::new(|| read_table(&[("parameter ", NameKind::Parameter)]));
 
@@ -78,9 +79,9 @@ pub(crate) fn classify_header(name: &HeaderName) -> Option<NameKind> {
     find_kind(&HEADERS, name.as_ref())
 }
 
-/// Whether the table lists a cookie's name.
+/// Whether the table lists a cookie's name as one that guests have too.
 pub(crate) fn is_analytics_name(name: &[u8]) -> bool {
-    find_kind(&COOKIES, name).is_some()
+    find_kind(&COOKIES, name) == Some(NameKind::Cookie)
 }
 
 /// Whether the table lists every cookie that an origin may find in a pair. Consent cookies have commas
@@ -88,6 +89,11 @@ pub(crate) fn is_analytics_name(name: &[u8]) -> bool {
 pub(crate) fn is_analytics_cookie(pair: &[u8]) -> bool {
     let end = pair.iter().rposition(|byte| *byte == b'=').unwrap_or(pair.len());
     list_possible_names(&pair[..end]).all(is_analytics_name)
+}
+
+/// Whether an origin can find only a visitor's setting in a pair, such as a language.
+pub(crate) fn is_setting_cookie(pair: &[u8]) -> bool {
+    list_possible_names(pair).all(|name| find_kind(&COOKIES, name) == Some(NameKind::Setting))
 }
 
 #[cfg(test)]
