@@ -24,6 +24,8 @@ const OVERTAKES: StoryRule = StoryRule::unless_overloaded(
 const LOGIN_KEPT: StoryRule =
     StoryRule::certain("requests whose session cookie is removed", "a response replaces a login");
 const COOKIE_SET: StoryRule = StoryRule::certain("new sessions", "a new session's cookie is lost");
+const COOKIE_OWN: StoryRule =
+    StoryRule::certain("responses to other requests", "a client gets another client's cookie");
 const FORM_WORKS: StoryRule =
     StoryRule::certain("pages with a form", "a form arrives without its token's cookie");
 const PLAIN: StoryRule =
@@ -122,7 +124,10 @@ fn check_response(
         fetch.page.has_form && fetch.page.status == 200 && !(starts_session && is_logged_in);
     checks.require(FORM_WORKS, call, shows_form.then_some(sets("csrftoken=")));
     checks.require(LOGIN_KEPT, call, (starts_session && is_logged_in).then_some(!sets_cookie));
-    checks.require(COOKIE_SET, call, (starts_session && !is_logged_in).then_some(sets("session=")));
+    let is_reused = !fetch.is_caused_by(call);
+    let needs_session = starts_session && !is_logged_in && !is_reused;
+    checks.require(COOKIE_SET, call, needs_session.then_some(sets("session=")));
+    checks.require(COOKIE_OWN, call, is_reused.then_some(!sets_cookie));
 
     let compresses = fetch.page.gzip != OriginGzip::Never;
     let wants_gzip = accepts_gzip(&call.request);

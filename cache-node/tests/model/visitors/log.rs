@@ -159,10 +159,16 @@ impl StoryLog {
     /// The terms on which other clients may get a response; `None` if they must not.
     pub(super) fn find_shared_terms(&self, fetch: &OriginFetch) -> Option<ReuseTerms> {
         let OriginFetch { request, page, .. } = fetch;
-        let is_login_in_variant = !request.headers.has("authorization")
+        // Users must see their own changes, unless the page or the site's owner states a lifetime for it.
+        let may_lag = page.lifetime_s.or(self.site.forced_s).is_some() || !has_session(request);
+        let is_login_in_variant = may_lag
+            && !request.headers.has("authorization")
             && page.select_variant(request).contains("login-");
         let is_shared = request.parameter(CAMPAIGN).is_none()
             && (!has_login(request) || is_login_in_variant || page.addresses_everybody(request));
+        // A 304 confirms a page that all have shared. Its cookie is checked separately.
+        let starts_session = page.starts_session && fetch.answer(request).status != 304;
+        let page = PageTerms { starts_session, ..*page };
         if is_shared { page.find_reuse_terms(self.site) } else { None }
     }
 
@@ -194,7 +200,8 @@ impl StoryLog {
     /// An age counts from the node's request (RFC 9111, 4.2.3). With a site's lifetime, it counts
     /// from the node's receipt of the response.
     pub(super) fn bound_age(&self, fetch: &OriginFetch, call: &VisitorCall) -> AgeBounds {
-        let is_by_site = fetch.page.find_reuse_terms(self.site).is_some_and(|it| it.is_by_site);
+        let page = PageTerms { starts_session: false, ..fetch.page };
+        let is_by_site = page.find_reuse_terms(self.site).is_some_and(|it| it.is_by_site);
         let (initial_s, earliest, latest) = if is_by_site {
             (0, fetch.at, self.find_receipt(fetch))
         } else {

@@ -11,7 +11,7 @@ use crate::generate::ScenarioRng;
 type StoryKind = fn(&mut StoryWriter<'_>);
 
 /// Consecutive seeds take these in turn.
-const ALTERNATING_STORIES: [StoryKind; 9] = [
+const ALTERNATING_STORIES: [StoryKind; 11] = [
     write_variants,
     write_logins,
     write_popular_page,
@@ -21,6 +21,8 @@ const ALTERNATING_STORIES: [StoryKind; 9] = [
     write_hits,
     write_codings,
     write_long_poll,
+    write_cookie_variants,
+    write_personal_revalidation,
 ];
 
 const NAMES: [&str; 5] =
@@ -361,6 +363,34 @@ fn write_logins(writer: &mut StoryWriter<'_>) {
     }
     writer.add(StoryWriter::draw_guest);
     writer.add(|writer| writer.draw_user(1, login));
+    writer.add(StoryWriter::draw_guest);
+}
+
+/// A framework's page has `Vary: Cookie`. Guests have chosen a language, and a user changes the page.
+fn write_cookie_variants(writer: &mut StoryWriter<'_>) {
+    writer.page.vary = &["Cookie"];
+    writer.omit_lifetime(85);
+    (0..4).for_each(|_| writer.add_guest_with(&["cookie: lang=de"]));
+    writer.add_guest_with(&["cookie: lang=en"]);
+    writer.add(|writer| writer.draw_user(1, SESSION_COOKIE));
+    writer.steps.push(StoryStep::Change(PageTerms { version: 2, ..writer.page }));
+    writer.add(|writer| writer.draw_user(1, SESSION_COOKIE));
+}
+
+/// A shared copy has expired, and the origin confirms it privately or with a cookie.
+fn write_personal_revalidation(writer: &mut StoryWriter<'_>) {
+    let mut page = writer.page;
+    page.starts_session = writer.rng.chance(50);
+    page.is_private_for_logins = !page.starts_session;
+    writer.page.age_s = Some(LONG_S);
+    writer.add(StoryWriter::draw_guest);
+    writer.steps.extend([StoryStep::Wait, StoryStep::Change(page)]);
+    if page.starts_session {
+        writer.add_crowd(|writer, _| writer.draw_guest());
+    } else {
+        let login = writer.rng.pick(&LOGINS);
+        writer.add_crowd(|writer, user| writer.draw_user(user, login));
+    }
     writer.add(StoryWriter::draw_guest);
 }
 
