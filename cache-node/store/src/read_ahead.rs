@@ -1,6 +1,9 @@
 //! Reads and verifies several chunks in one step of the blocking pool, ahead of their reader. A step
 //! per chunk would cost two thread switches per 256 KiB.
 //!
+//! Decided: the socket copies these chunks. Reading them into fresh huge pages for `vmsplice` is no
+//! faster, since the kernel must clear each page. Nor is reading some of them on the sender's thread.
+//!
 //! Nothing is reported here. The reader gets the chunks that were left out from
 //! [`StoredObject::read_chunk`], which handles damage.
 

@@ -17,6 +17,9 @@
 //! weight applies to all entries at once. The capacity is not needed, so it may be a size, a number of
 //! entries or a full disk. `shoal-loadtest policy` compares the result with LRU and with fixed weights.
 //!
+//! A restart forgets the uses. After popularity has changed, adapting takes about as many misses as
+//! the cache holds.
+//!
 //! Invariants: the same events give the same victims. A search ends after a bounded number of steps,
 //! and never returns an entry in use.
 

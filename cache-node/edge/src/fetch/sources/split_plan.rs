@@ -11,6 +11,9 @@
 //! the origin has answered for its end, so a refused request never breaks a download. Short ranges
 //! near the reader would deliver bytes more evenly, but would fail when the client's token expires.
 //!
+//! Each split wastes the bytes that were in flight. Digests and followers advance in order, so they do
+//! most of their work at the end of a split fill.
+//!
 //! Time is counted in ticks, so that a node which gets no CPU time does not blame the origin.
 
 use std::ops::Range;

@@ -2,7 +2,8 @@
 //! objects, and lookups tell which heads are covered while the cleanup is behind.
 //!
 //! Release 0.3 forgets these fences, and its replicas must agree with ours. So the archive is stored in
-//! the family `digest`, like the history, and no command's result depends on it.
+//! the family `digest`, like the history, and no command's result depends on it. A replica that comes from
+//! 0.3 begins with an empty archive.
 //!
 //! Invariant: the archive has every displaced fence after `complete_after`. It may be ahead of a
 //! reader's table, which is harmless, since it holds only committed fences.
