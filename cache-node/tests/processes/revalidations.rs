@@ -1,9 +1,10 @@
 //! Tests what each client gets when one of them revalidates a shared copy.
 
+use std::io::Write;
 use std::thread;
 use std::time::Duration;
 
-use crate::common::{OriginGate, ScriptedOrigin, answer, share_cluster, until};
+use crate::common::{AfterReply, OriginGate, ScriptedOrigin, answer, share_cluster, until};
 
 const DEADLINE: Duration = Duration::from_secs(30);
 const SHORT_LIVED: &str = "ETag: \"1\"\nCache-Control: max-age=3";
@@ -89,4 +90,30 @@ fn a_range_request_of_a_client_with_the_new_version_gets_a_304_despite_a_stale_c
         (head.header("etag") == "\"1\"").then_some(head)
     });
     assert_eq!((head.status, origin.requests()), (304, 2));
+}
+
+#[test]
+fn if_match_applies_when_another_nodes_running_fill_is_outdated() {
+    let cluster = share_cluster(2);
+    let gate = OriginGate::default();
+    let held = gate.clone();
+    let origin = ScriptedOrigin::start(move |request, out| {
+        if request.earlier_requests > 0 {
+            let status = if request.header("if-match").is_empty() { 200 } else { 412 };
+            return answer(request, out, status, "ETag: \"2\"\nCache-Control: max-age=3", b"new");
+        }
+        let lines = SHORT_LIVED.replace('\n', "\r\n");
+        write!(out, "HTTP/1.1 200 OK\r\n{lines}\r\nContent-Length: 4\r\n\r\npa")?;
+        held.wait();
+        out.write_all(b"ge").map(|()| AfterReply::Close)
+    });
+    let site = cluster.add_site(origin.url());
+    thread::scope(|scope| {
+        scope.spawn(|| assert_eq!(site.edge(0).get("/").unwrap().body, b"page"));
+        until("the fill", DEADLINE, || (origin.requests() == 1).then_some(()));
+        thread::sleep(UNTIL_EXPIRED);
+        let reply = site.edge(1).request("GET", "/", &[("if-match", "\"0\"")]);
+        gate.open();
+        assert_eq!(reply.unwrap().head.status, 412);
+    });
 }

@@ -216,6 +216,11 @@ pub fn allows_not_modified(conditions: &HeaderMap) -> bool {
     conditions.contains_key(IF_NONE_MATCH) || conditions.contains_key(IF_MODIFIED_SINCE)
 }
 
+/// Whether a request has conditions that can lead to a `412`.
+pub fn demands_version(request: &HeaderMap) -> bool {
+    request.contains_key(IF_MATCH) || request.contains_key(IF_UNMODIFIED_SINCE)
+}
+
 /// The headers of a `304` generated from a stored response.
 pub fn not_modified_headers(stored: &[Header]) -> HeaderMap {
     let mut headers = hop::from_stored(stored);

@@ -8,7 +8,7 @@
 //! client; a response that turns out to be shareable is stored while it is sent.
 
 use bytes::Bytes;
-use http::header::{IF_MATCH, IF_UNMODIFIED_SINCE, SET_COOKIE};
+use http::header::SET_COOKIE;
 use http::{Method, StatusCode};
 use shoal_http::caching::freshness::freshness;
 use shoal_http::caching::serve::{is_ever_fresh, is_for_outages, is_within_error_window};
@@ -102,9 +102,7 @@ impl Fetcher {
             on_heap(|| self.inner.remove_outdated(request, status, known.head())).await;
         }
         // The origin has evaluated these conditions, so the edge must not evaluate them again.
-        let has_preconditions = [IF_MATCH, IF_UNMODIFIED_SINCE]
-            .iter()
-            .any(|name| request.conditions.contains_key(name));
+        let has_preconditions = conditional::demands_version(&request.conditions);
         if request.method != Method::GET || classified.storable.is_err() || has_preconditions {
             if let Some(known) = known.filter(|it| request.is_superseded(it.head(), &classified)) {
                 // The next request then fills the new version.

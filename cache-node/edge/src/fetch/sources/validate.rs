@@ -298,9 +298,12 @@ impl FlightJob {
     /// Lets every request go to the origin itself. The pending response, if any, goes to the first
     /// client.
     pub(crate) fn pass_through(&mut self) -> FlightStep {
-        // A `304` answers this node's conditions and not the client's.
+        // The origin has evaluated this node's conditions, and not the client's.
+        let demands_version = conditional::demands_version(&self.request.conditions);
         let answer = self.pending_response().take().map(|answer| answer.response);
-        let response = answer.filter(|it| it.status != StatusCode::NOT_MODIFIED);
+        let response = answer.filter(|it| {
+            it.status != StatusCode::NOT_MODIFIED && !(demands_version && it.status.is_success())
+        });
         FlightEnd::new(FlightOutcome::Pass).respond(response).into_step()
     }
 
