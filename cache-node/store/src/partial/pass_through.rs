@@ -22,7 +22,7 @@ use crate::lock;
 const HELD_CHUNKS_MAX: usize = 8;
 /// How long to wait for an expected reader, or for other nodes to fetch a chunk.
 const READER_WAIT: Duration = Duration::from_secs(5);
-/// The bytes of a growing object that stay in the memory cache for each of its readers.
+/// The bytes of a growing object that stay in the memory cache for each of its readers, or without any.
 pub(crate) const CACHED_BYTES_PER_READER: usize = 32 * 1024 * 1024;
 
 /// The chunks of one object that are held in memory, and their readers.
@@ -136,11 +136,8 @@ impl PassThrough {
     /// large download thus neither fills the cache nor needs new pages for every chunk.
     pub(crate) fn rotate_cached(&self, index: u32, chunk_size: u32) -> Vec<u32> {
         let mut window = lock(&self.window);
-        if window.readers.is_empty() {
-            return Vec::new();
-        }
         window.cached.push_back(index);
-        let kept = window.readers.len() * CACHED_BYTES_PER_READER / chunk_size as usize;
+        let kept = window.readers.len().max(1) * CACHED_BYTES_PER_READER / chunk_size as usize;
         let excess = window.cached.len().saturating_sub(kept);
         window.cached.drain(..excess).collect()
     }

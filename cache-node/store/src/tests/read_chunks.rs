@@ -13,11 +13,11 @@ async fn memory_does_not_grow_with_an_object_whose_reader_lags_behind() {
     let hash = ChunkHash::from_chunk(&chunk);
     let partial = store.begin(head(1, Some(count as usize * CHUNK))).await.unwrap();
     let is_cached = |index: &u32| store.shared.disk.memory.has_chunk(partial.body.id(), *index);
-    let _reader = partial.begin_reading(0);
     for index in 0..count {
         partial.put_chunk(index, chunk.clone(), hash).await.unwrap();
     }
     assert!((0..count).filter(is_cached).eq(8..count));
+    let _reader = partial.begin_reading(0);
     assert!(partial.read_chunk(0).await.unwrap() == chunk);
     partial.finish(u64::from(count) * CHUNK as u64).await.unwrap();
     assert!(partial.read_chunk(1).await.unwrap() == chunk);
