@@ -212,7 +212,7 @@ fn check_application(cluster: &Cluster) {
             "/" => echo(request, out, 200, "cache-control: max-age=600\r\nvary: cookie\r\n"),
             "/static/flask.css" => echo(request, out, 200, "cache-control: no-cache\r\n"),
             "/static/express.css" => {
-                echo(request, out, 200, "cache-control: public, max-age=0\r\n")
+                echo(request, out, 200, "cache-control: public, max-age=0\r\nset-cookie: sid=1\r\n")
             }
             _ => echo(request, out, 200, ""),
         });
@@ -229,6 +229,8 @@ fn check_application(cluster: &Cluster) {
     for target in ["/static/a.css", "/static/flask.css", "/static/express.css"] {
         let style = site.get_hit(target, &[("cookie", "sessionid=1")]);
         assert!(!text(&style).contains("sessionid"), "{}", text(&style));
+        assert_eq!(style.head.header("set-cookie"), "");
+        assert!(!style.head.header("vary").contains("Cookie"), "{:?}", style.head);
         site.await_coding(target, "br");
     }
 }

@@ -23,8 +23,10 @@ use super::conditional::{self, EntityTag, Preconditions};
 use super::syntax::split_unquoted;
 use super::{serve, vary};
 use crate::config::compress::Coding;
+use crate::config::known_names::is_setting_cookie;
 use crate::keys::invalidate;
 use crate::message::codings;
+use crate::message::cookies::split_cookies;
 use crate::message::hop::{self, HeaderLookup, PARTS_HEADER};
 use crate::message::range;
 use crate::rewrite::links;
@@ -103,7 +105,9 @@ fn is_personal(site: &SiteConfig, headers: &HeaderMap, original: &ObjectHead) ->
             || site.key.headers.iter().any(|keyed| keyed.eq_ignore_ascii_case(name.as_str()))
             || vary::varies_by(original, name)
     };
-    [COOKIE, AUTHORIZATION].iter().any(|name| headers.contains_key(name) && selects(name))
+    let has_own_cookie = || !split_cookies(headers).all(is_setting_cookie);
+    (headers.contains_key(AUTHORIZATION) && selects(&AUTHORIZATION))
+        || (headers.contains_key(COOKIE) && selects(&COOKIE) && has_own_cookie())
 }
 
 /// Whether the client has the original already, or asks for bytes or a version of it.

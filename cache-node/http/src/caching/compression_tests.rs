@@ -89,6 +89,8 @@ fn responses_that_are_stored_per_user_are_not_compressed() {
         ("", "accept-language", "cookie: a=1", true),
         ("", "cookie", "accept: */*", true),
         ("", "cookie", "cookie: a=1", false),
+        ("", "cookie", "cookie: lang=de", true),
+        ("", "cookie", "cookie: lang=de; a=1", false),
         ("", "authorization", "authorization: Basic a", false),
         ("key.cookies = [\"a\"]", "accept", "cookie: a=1", false),
         ("key.headers = [\"Authorization\"]", "accept", "authorization: Basic a", false),

@@ -118,7 +118,10 @@ impl LifetimeBounds {
         }
         if !is_update && (facts.validate_always || facts.lifetime_ms == 0) {
             // A private package index shows authenticated users more than anonymous ones.
-            headers.append(VARY, HeaderValue::from_static(LOGIN_HEADERS));
+            // A needless `Cookie` would cost a cache in front of Shoal all its hits.
+            let ignores_cookies = status.is_success() && site.cookies.removes_all();
+            let names = if ignores_cookies { "Authorization" } else { LOGIN_HEADERS };
+            headers.append(VARY, HeaderValue::from_static(names));
         }
     }
 }
@@ -168,6 +171,18 @@ mod tests {
         let keys = "ttl = { min_s = 10, default_s = 1 }\nkey.cookies = [\"id\"]";
         assert_eq!(bound(keys, "", 200, ""), headers(TEN));
         assert_eq!(bound(keys, "cookie: id=a", 200, ""), headers(&format!("{TEN} | vary: cookie")));
+    }
+
+    #[test]
+    fn a_response_varies_by_cookies_unless_the_site_removes_them_all() {
+        for (cookies, vary) in [
+            ("keep = []", "Authorization"),
+            ("keep = ['id']", LOGIN_HEADERS),
+            ("keep = [], bypass = ['id']", LOGIN_HEADERS),
+        ] {
+            let keys = format!("{FILE}\ncookies = {{ {cookies} }}");
+            assert_eq!(bound(&keys, "", 200, "cache-control: no-cache")["vary"], vary);
+        }
     }
 
     #[test]

@@ -89,6 +89,11 @@ impl CookiesConfig {
         !self.drop.is_empty() && split_cookies(headers).any(resembles)
     }
 
+    /// Whether every request uses the cache without its cookies.
+    pub(crate) fn removes_all(&self) -> bool {
+        self.bypass.is_empty() && self.keep.as_ref().is_some_and(Vec::is_empty)
+    }
+
     fn stays(&self, pair: &[u8], uses_cache: bool) -> bool {
         let keep = if uses_cache { self.keep.as_deref() } else { None };
         let name = cookie_name(pair);
