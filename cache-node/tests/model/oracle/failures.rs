@@ -50,9 +50,18 @@ pub(super) fn check_copies_outlast_failures(history: &RunHistory) -> Vec<RuleVio
         let control = ending.whole.response.headers.get("cache-control").unwrap_or_default();
         let is_shared =
             !limits.fresh.is_zero() || limits.answers_waiting || control.contains("public");
-        if is_temporary_failure(client.response.status)
-            && is_shared
-            && limits.fresh.max(limits.if_error) >= LONG_LIFETIME
+        // `ttl.min_s` does not lift the `must-revalidate` of a copy that a user's request has fetched.
+        let is_users_fill = |earlier: &ClientExchange| {
+            earlier.request.target == request.target
+                && earlier.done < client.sent
+                && earlier.visit.user != User::Anonymous
+                && earlier.response.reports("stored")
+                && earlier.response.reports("detail=origin")
+        };
+        let is_strict =
+            control.contains("must-revalidate") && events.clients.iter().any(is_users_fill);
+        let usable_for = if is_strict { limits.fresh } else { limits.fresh.max(limits.if_error) };
+        if is_temporary_failure(client.response.status) && is_shared && usable_for >= LONG_LIFETIME
         {
             return Some(RuleViolation::unless_overloaded(
                 "a failure hides a stored copy",
