@@ -210,6 +210,10 @@ impl PublicCheck {
         let known = self.find_known().await;
         let refusal =
             if let Some(Finding::Refusal(status)) = finding { Some(status) } else { None };
+        let read = match &finding {
+            Some(Finding::Content(it)) if self.request.policy.digest.is_some() => Some(it.clone()),
+            _ => None,
+        };
         let should_check_records = match finding {
             Some(finding) => self.apply_finding(finding, &known).await,
             None => false,
@@ -224,7 +228,7 @@ impl PublicCheck {
             return Some(verdict);
         }
         let began = clock::monotonic();
-        let mut probe = on_heap(|| self.probe(&known));
+        let mut probe = on_heap(|| self.probe_for(read, &known));
         let probed = tokio::time::timeout(PROBE_MAX, &mut probe).await;
         let is_late = probed.is_err();
         let result = probed.unwrap_or_else(|late| GuestResult::Unavailable(late.to_string()));
@@ -289,6 +293,17 @@ impl PublicCheck {
                 head.is_some_and(|head| ContentVersion::is_named_in(&head))
             }
             Some(GuestCheckReason::Reopened) => !self.was_refused_within(REOPEN_PAUSE),
+        }
+    }
+
+    /// Records nothing if a guest gets other content under a digest than the client has `read`.
+    async fn probe_for(&self, read: Option<PublicRecord>, known: &KnownRecords) -> GuestResult {
+        let policy = &self.request.policy;
+        match (self.probe(known).await, read) {
+            (GuestResult::Public(shown), Some(read)) if shown.may_be_login_page(policy, &read) => {
+                GuestResult::Public(PublicRecord::default())
+            }
+            (result, _) => result,
         }
     }
 
