@@ -306,9 +306,8 @@ impl Fetcher {
             FlightOutcome::Found(found) => {
                 let facts = self.inner.collect_facts_for(request, found.head());
                 // On a node that is cut off, the origin may have confirmed an older copy for one client alone.
-                let is_for_all =
-                    trusts_copies || found.head().freshness.response_time_ms >= joined_ms;
-                share_flight_result(found, waited && is_for_all, facts)
+                let is_new = found.head().freshness.response_time_ms >= joined_ms;
+                share_flight_result(found, waited && (trusts_copies || is_new), facts)
             }
             FlightOutcome::Failed(error) => return Err(error),
             FlightOutcome::Personal if request.user().is_none() => ReadState::Join,
