@@ -259,9 +259,24 @@ pub fn next_headers(request: &HeaderMap, redirect: &HeaderMap, changes_host: boo
 
 /// The effective status of a redirect. A redirect for a request with credentials may be specific to
 /// that client, so it is never treated as permanent: the content's lifetime must not make it shareable.
-pub fn judge_redirect(site: &Site, request: &HeaderMap, status: StatusCode) -> StatusCode {
+///
+/// A temporary redirect counts as permanent if `ttl.default_s` would outlast its `content`.
+pub fn judge_redirect(
+    site: &Site,
+    request: &HeaderMap,
+    status: StatusCode,
+    content: &HeaderMap,
+) -> StatusCode {
     let is_for_all = site.origin_authorizes() || ClientCredentials::find(site, request).is_empty();
-    if is_for_all { status } else { StatusCode::TEMPORARY_REDIRECT }
+    if !is_for_all {
+        return StatusCode::TEMPORARY_REDIRECT;
+    }
+    let times = ExchangeTimes { request_ms: 0, response_ms: 0 };
+    let content_s = explicit_lifetime_ms(content, times, &site.rules).map(|ms| ms / 1_000);
+    let is_short_lived = site.rules.lifetimes == LifetimeMode::Stated
+        && site.rules.forced_ttl_s.is_none()
+        && content_s.zip(site.rules.default_ttl_s).is_some_and(|(own, default)| own < default);
+    if is_short_lived { StatusCode::PERMANENT_REDIRECT } else { status }
 }
 
 /// Builds the headers of the client's response. The redirect supplies the content's identity and

@@ -242,3 +242,19 @@ fn links_to_other_pages_survive_redirects_within_the_origin() {
     let other_host = Some(parse_origin("https://cdn.test").unwrap());
     assert!(page_links(&RequestDestination { other_host, ..place }, &answer).is_empty());
 }
+
+#[test]
+fn a_default_lifetime_does_not_outlast_the_content_behind_a_redirect() {
+    let site = site("origin = 'http://o.test'\nttl.default_s = 600");
+    for (request, control, is_kept) in [
+        ("accept", "max-age=1", true),
+        ("accept", "max-age=900", false),
+        ("cookie", "max-age=1", false),
+    ] {
+        let content = headers(&[("cache-control", control)]);
+        let status =
+            judge_redirect(&site, &headers(&[(request, "a")]), StatusCode::FOUND, &content);
+        let merged = merge_headers(status, &HeaderMap::new(), &content, &site.rules);
+        assert_eq!(merged, if is_kept { content } else { HeaderMap::new() }, "{request} {control}");
+    }
+}

@@ -194,7 +194,7 @@ fn merge_redirects(
         bounds.apply_behind_redirect(site, destination, &mut response.headers);
     }
     for (status, redirect) in redirects.iter().rev() {
-        let status = follow::judge_redirect(site, &request.headers, *status);
+        let status = follow::judge_redirect(site, &request.headers, *status, &response.headers);
         response.headers = follow::merge_headers(status, redirect, &response.headers, &site.rules);
     }
     follow::add_links(&mut response.headers, &pages);
