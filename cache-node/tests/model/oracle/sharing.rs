@@ -67,8 +67,12 @@ pub(super) fn must_be_shared(history: &RunHistory, index: usize, until: Duration
         _ => false,
     };
     let mut causes = events.periods.iter().filter(|it| it.since <= until).filter_map(|it| it.cause);
-    let mut clients =
-        events.clients.iter().filter(|it| it.sent <= until && it.visit.resource == index);
+    // A redirect may lead the visit of another resource to this one.
+    let mut clients = events.clients.iter().filter(|it| {
+        it.sent <= until
+            && (it.visit.resource == index
+                || find_requested_resource(world, &it.request) == Some(index))
+    });
     // Temporary failures, refusals and private answers do not end sharing.
     let is_harmless = |cause| match cause {
         UpstreamChange::Begin(trouble) => {
