@@ -29,5 +29,13 @@ pub(crate) fn generate_changing_tags(rng: &mut ScenarioRng, seed: u64) -> Option
         let visit = Visit { range, ..Visit::plain(User::Anonymous, 0, rng.below(2)) };
         scenario.steps.push(Step::Visit(visit));
     }
+    // This file has more than one part, but is stored whole.
+    scenario.resources.push(Resource {
+        length: 1_200_000,
+        cache_control: "max-age=600",
+        validator: Validator::Changing,
+        ..Resource::new("/films{run}/trailer", "trailer", 0)
+    });
+    scenario.steps.push(Step::Visit(Visit::plain(User::Anonymous, 1, 0)));
     Some(scenario)
 }

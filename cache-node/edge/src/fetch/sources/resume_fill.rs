@@ -15,7 +15,7 @@ use crate::fetch::flights::holders::ObjectHolders;
 use crate::fetch::flights::job::{FlightJob, FlightStep};
 use crate::fetch::heap::on_heap;
 use crate::fetch::request::remaining_range::RemainingRange;
-use crate::fetch::request::types::Result;
+use crate::fetch::request::types::{OriginResponse, Result};
 
 /// How long the origin has to respond before the flight returns to the slow holders.
 const ORIGIN_DEADLINE: Duration = Duration::from_secs(5);
@@ -86,8 +86,17 @@ impl FlightJob {
         if range.is_empty() {
             return Ok(range.end);
         }
-        let (continues, response) =
-            self.remaining_range(live, range.clone()).request_with_retries().await?;
+        let answer = self.remaining_range(live, range.clone()).request_with_retries().await?;
+        self.write_range(live, range, answer).await
+    }
+
+    /// Writes the origin's response to the request for a range; returns where the body ended.
+    pub(crate) async fn write_range(
+        &self,
+        live: &Arc<Live>,
+        range: Range<u64>,
+        (continues, response): (Continuation, OriginResponse),
+    ) -> BodyEnd {
         let from = match continues {
             Continuation::AtOffset => range,
             Continuation::FromStart if self.request.part().is_none() => 0..u64::MAX,

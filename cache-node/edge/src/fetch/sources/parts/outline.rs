@@ -272,24 +272,10 @@ impl OriginFill<'_> {
                 Err(reason) => self.retry_whole(&reason),
             };
         }
-        // The object is small: the rest is fetched too, each byte once.
-        let Ok(partial) = self.job.inner.store.begin(head).await else {
-            return self.retry_whole("no room in the store");
-        };
-        let live = self.job.expose_growing(partial);
-        let mut body_end = self.job.write_body(&live, classified.response.body, part.clone()).await;
-        if body_end.as_ref().is_ok_and(|end| *end != part.end) {
-            body_end = Err("the origin sent fewer bytes than it announced".to_owned());
-        }
-        for hole in [0..part.start, part.end..total] {
-            if body_end.is_ok() {
-                body_end = on_heap(|| self.job.fetch_range(&live, hole)).await;
-            }
-        }
-        self.job.finish_fill(&live, body_end.map(|_| total)).await
+        on_heap(|| self.fill_around(head, part, classified.response.body)).await
     }
 
-    fn retry_whole(&mut self, reason: &str) -> FlightStep {
+    pub(super) fn retry_whole(&mut self, reason: &str) -> FlightStep {
         tracing::debug!(reason, "the partial response is unusable; requesting the whole object");
         self.job.request.extent = Extent::Whole;
         FlightStep::NextSource
