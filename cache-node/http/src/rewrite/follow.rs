@@ -273,8 +273,7 @@ pub fn judge_redirect(
     }
     let times = ExchangeTimes { request_ms: 0, response_ms: 0 };
     let content_s = explicit_lifetime_ms(content, times, &site.rules).map(|ms| ms / 1_000);
-    let is_short_lived = site.rules.lifetimes == LifetimeMode::Stated
-        && site.rules.forced_ttl_s.is_none()
+    let is_short_lived = site.rules.forced_ttl_s.is_none()
         && content_s.zip(site.rules.default_ttl_s).is_some_and(|(own, default)| own < default);
     if is_short_lived { StatusCode::PERMANENT_REDIRECT } else { status }
 }
