@@ -1,8 +1,12 @@
 //! Tests what each client gets when one of them revalidates a shared copy.
 
 use std::io::Write;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::thread;
 use std::time::Duration;
+
+use serde_json::json;
 
 use crate::common::{AfterReply, OriginGate, ScriptedOrigin, answer, share_cluster, until};
 
@@ -116,4 +120,27 @@ fn if_match_applies_when_another_nodes_running_fill_is_outdated() {
         gate.open();
         assert_eq!(reply.unwrap().head.status, 412);
     });
+}
+
+#[test]
+fn if_match_for_a_newer_private_version_replaces_the_fresh_copy() {
+    let cluster = share_cluster(2);
+    let version = Arc::new(AtomicU8::new(1));
+    let current = Arc::clone(&version);
+    let origin = ScriptedOrigin::start(move |request, out| {
+        let version = current.load(Ordering::Relaxed);
+        let lines = format!("ETag: \"{version}\"\nCache-Control: max-age=600");
+        answer(request, out, 200, &lines, &[version; 100])
+    });
+    let site = cluster.add_site_with(origin.url(), json!({ "access": "origin" }));
+    for number in [1, 2] {
+        version.store(number, Ordering::Relaxed);
+        let tag = format!("\"{number}\"");
+        let headers = [("authorization", "Bearer ann"), ("if-match", &tag)];
+        until("a hit", DEADLINE, || {
+            let reply = site.edge(0).request("GET", "/", &headers).unwrap();
+            assert_eq!(reply.body, [number; 100]);
+            reply.head.header("cache-status").contains("hit").then_some(())
+        });
+    }
 }

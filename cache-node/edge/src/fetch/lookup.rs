@@ -8,8 +8,8 @@ use std::ops::Range;
 
 use futures::future::OptionFuture;
 use http::{Method, StatusCode};
-use shoal_http::caching::conditional::allows_not_modified;
-use shoal_http::caching::serve;
+use shoal_http::caching::conditional::{allows_not_modified, demands_version};
+use shoal_http::caching::{parts, serve};
 use shoal_http::rights::PermissionBasis;
 use shoal_proto::limits::SMALL_OBJECT_BYTES_MAX;
 use tokio::sync::oneshot;
@@ -41,6 +41,8 @@ enum ReadState {
     Validate(Option<FoundObject>),
     /// Pass the request to the origin unchanged, and do not store the response.
     Pass,
+    /// The client needs a new permission.
+    Probe,
     /// The response is ready.
     Answered(LookupResult),
 }
@@ -76,8 +78,31 @@ fn check_selected(found: FoundObject, request: &FetchRequest) -> ReadState {
     let head = own_head.as_ref().unwrap_or_else(|| found.head());
     if serve::is_accepted(head, &request.client, &request.conditions, clock::unix_ms()) {
         ReadState::Answered(LookupResult::Object(found))
+    } else if may_ask_origin && demands_version(&request.conditions) {
+        look_for_demanded_version(found, request)
     } else {
         ReadState::Pass
+    }
+}
+
+/// The client demands another version than the stored one. If the origin shows it that version, the
+/// check of its permission replaces the copy. A request that passes through would leave it in place.
+fn look_for_demanded_version(found: FoundObject, request: &FetchRequest) -> ReadState {
+    let Some(grant) = request.grant() else { return ReadState::Pass };
+    let evidence = AccessEvidence::Permission {
+        policy: &request.policy,
+        permission: &grant.permission,
+        basis: grant.basis,
+        locator: request.locator,
+    };
+    if request.policy.digest.is_some() || request.has_signed_conditions() {
+        ReadState::Pass
+    } else if grant.basis == PermissionBasis::Remembered {
+        ReadState::Probe
+    } else if evidence.allows(&request.site, &parts::whole(found.head())) {
+        ReadState::Pass
+    } else {
+        ReadState::Answered(LookupResult::Object(found))
     }
 }
 
@@ -185,6 +210,7 @@ impl Fetcher {
                 ReadState::Pass => ReadState::Answered(LookupResult::Origin(
                     on_heap(|| self.pass_request(request)).await?,
                 )),
+                ReadState::Probe => return Err(FetchError::NotCached),
                 ReadState::Answered(answer) => return Ok(self.offer_request(request, answer)),
             };
         }
