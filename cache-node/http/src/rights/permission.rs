@@ -8,11 +8,12 @@
 //! valid for one URL and each client may be led to its own file. A target with an unknown
 //! signature parameter is never shared.
 
-use http::header::{IF_MATCH, IF_UNMODIFIED_SINCE};
+use http::header::IF_MATCH;
 use http::{HeaderMap, StatusCode};
 use shoal_proto::{Header, ObjectHead};
 
 use super::headers;
+use crate::caching::conditional::demands_version;
 use crate::caching::freshness::is_confirmed_per_use;
 use crate::caching::version::ContentVersion;
 use crate::message::digest::{self, Sha256};
@@ -193,8 +194,7 @@ impl Permission {
     /// only the named bytes. A registry's digest in the URL does the same.
     pub fn restrict(&self, policy: &RequestPolicy, conditions: &mut HeaderMap) {
         let tag = self.headers.iter().find(|it| it.name == "etag" && it.value.starts_with(b"\""));
-        let is_free =
-            !conditions.contains_key(IF_MATCH) && !conditions.contains_key(IF_UNMODIFIED_SINCE);
+        let is_free = !demands_version(conditions);
         if let Some(tag) = tag
             && is_free
             && policy.shared_digest.is_none()
