@@ -3,8 +3,7 @@
 //! A copy counts as stored once a client has received it. Its age counts as the greatest possible one.
 
 use super::log::{
-    OriginFetch, PUBLICATION_DELAY, RuleChecks, StoryLog, StoryRule, VisitorCall, has_login,
-    may_have_login,
+    OriginFetch, PUBLICATION_DELAY, RuleChecks, StoryLog, StoryRule, VisitorCall, may_have_login,
 };
 use super::terms::{OriginGzip, ReuseTerms};
 
@@ -98,15 +97,7 @@ impl KnownCopy<'_> {
 
         let must_bridge = is_within(terms.if_error) && own.is_some_and(|it| it.page.is_failure());
         checks.require(BRIDGED, call, must_bridge.then_some(is_reused));
-        // A user who has waited behind other users' private responses may go as without a cache.
-        let is_in_private_crowd = has_login(&call.request)
-            && log.fetches.iter().any(|it| {
-                it.page.forbids_storing()
-                    && !it.is_caused_by(call)
-                    && (call.sent..call.done).contains(&it.at)
-            });
         let can_validate = is_expired
-            && !is_in_private_crowd
             && fetch.page.status == 200
             && !fetch.page.validator.is_empty()
             && !call.click.has_campaign
