@@ -13,6 +13,7 @@ use shoal_proto::ChunkHash;
 use super::bodies::{Bodies, BodyFile};
 use super::budget::{Budget, Pin, Reservation};
 use super::catalog::Catalog;
+use super::checksums::Checksums;
 use super::error::{Fault, Result};
 use super::memory::MemoryCache;
 use super::pack::Pack;
@@ -27,6 +28,7 @@ pub(super) struct Disk {
     pub(super) bodies: Arc<Bodies>,
     pub(super) pack: Pack,
     pub(super) memory: MemoryCache,
+    pub(super) checksums: Checksums,
     pub(super) background: Tasks,
     /// Pending releases; a task that processes them has been spawned.
     waiting: Mutex<Vec<Reclaim>>,
@@ -53,7 +55,8 @@ impl Disk {
         let background = Tasks::new();
         let waiting = Mutex::default();
         let freeing = Mutex::default();
-        Self { catalog, bodies, pack, memory, background, waiting, freeing }
+        let checksums = Checksums::default();
+        Self { catalog, bodies, pack, memory, checksums, background, waiting, freeing }
     }
 
     /// Frees the space and returns its bytes to the budget. Blocks.
@@ -235,7 +238,7 @@ impl Body {
         } else {
             self.file.read_at(length as usize, offset)?
         };
-        if ChunkHash::from_chunk(&chunk) != hash {
+        if !self.disk.checksums.verify(&chunk, hash) {
             return Err(Fault::Damaged("its bytes do not match their hash".to_owned()));
         }
         Ok(chunk)

@@ -77,7 +77,7 @@ impl StoredObject {
             Some((pack, offset)) => read_cached(pack, offset, length as usize),
             None => read_cached_file(&disk.bodies.path(file), length as usize),
         };
-        let buffer = buffer.filter(|buffer| ChunkHash::from_chunk(buffer) == hash)?;
+        let buffer = buffer.filter(|buffer| disk.checksums.verify(buffer, hash))?;
         let chunk = disk.bodies.buffers.count(buffer);
         disk.memory.offer_chunk(file, index, &chunk);
         Some((chunk, ResponseSource::Disk))

@@ -23,7 +23,7 @@
 //! | | [`table`] | the stored objects in RAM, and the selection of victims |
 //! | storage | [`body`], [`pack`], [`bodies`], [`page_cache`] | a body in use; the file that small bodies share; the other files |
 //! | | [`catalog`], [`database`], [`health`] | records and manifests; their RocksDB; whether it accepts writes |
-//! | | [`memory`], [`pages`] | the memory cache; chunks that the kernel sends without a copy |
+//! | | [`memory`], [`pages`], [`checksums`] | the memory cache; chunks that the kernel sends without a copy; the verification of reads |
 //! | | [`buffers`], [`chunk_buffer`], [`budget`] | counted and reused buffers; the byte budget |
 //! | rules | [`miss_curve`], [`eviction`], [`cut`], [`expiry`] | the misses of other sizes; which entries, chunks and expired objects to evict |
 //! | | [`sizing`], [`config`], [`sync_pace`] | the limits on this machine; when a file is synced |
@@ -64,6 +64,7 @@ mod bulky;
 mod cached_read;
 mod catalog;
 mod charge;
+mod checksums;
 mod chunk_buffer;
 mod chunk_read;
 mod commit;

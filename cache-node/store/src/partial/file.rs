@@ -49,6 +49,7 @@ impl ChunkWrite {
         let Self { partial, index, data, growth } = self;
         let bytes = data.len();
         let file = &partial.body.file;
+        partial.shared.disk.checksums.remember(&data, hash);
         let turn = lock(&partial.turns.write);
         if !partial.lacks(index, bytes)? {
             return Ok(false);
