@@ -25,7 +25,7 @@ use super::links;
 use crate::caching::audience::ClientCredentials;
 use crate::caching::conditional::{EntityTag, any_tag, only_tag};
 use crate::caching::directives::ResponseDirectives;
-use crate::caching::freshness::{ExchangeTimes, explicit_lifetime_ms};
+use crate::caching::freshness::{ExchangeTimes, explicit_lifetime_ms, freshness};
 use crate::config::forwarded::ClientEndpoint;
 use crate::config::rules::{CachingRules, LifetimeMode};
 use crate::hash::add_part;
@@ -257,31 +257,23 @@ pub fn next_headers(request: &HeaderMap, redirect: &HeaderMap, changes_host: boo
     headers
 }
 
-/// The effective status of a redirect. A redirect for a request with credentials may be specific to
-/// that client, so it is never treated as permanent: the content's lifetime must not make it shareable.
-///
-/// A temporary redirect counts as permanent if `ttl.default_s` would outlast its `content`.
-pub fn judge_redirect(
-    site: &Site,
-    request: &HeaderMap,
-    status: StatusCode,
-    content: &HeaderMap,
-) -> StatusCode {
+/// How long a redirect without caching headers may be reused, in milliseconds. A redirect for a request
+/// with credentials may be specific to that client: the content's lifetime must not make it shareable.
+pub fn find_implied_lifetime_ms(site: &Site, request: &HeaderMap, status: StatusCode) -> u64 {
     let is_for_all = site.origin_authorizes() || ClientCredentials::find(site, request).is_empty();
-    if !is_for_all {
-        return StatusCode::TEMPORARY_REDIRECT;
+    match status {
+        _ if !is_for_all => 0,
+        StatusCode::MOVED_PERMANENTLY | StatusCode::PERMANENT_REDIRECT => u64::MAX,
+        _ if site.rules.forced_ttl_s.is_some() => 0,
+        _ => site.rules.default_ttl_s.unwrap_or(0).saturating_mul(1_000),
     }
-    let times = ExchangeTimes { request_ms: 0, response_ms: 0 };
-    let content_s = explicit_lifetime_ms(content, times, &site.rules).map(|ms| ms / 1_000);
-    let is_short_lived = site.rules.forced_ttl_s.is_none()
-        && content_s.zip(site.rules.default_ttl_s).is_some_and(|(own, default)| own < default);
-    if is_short_lived { StatusCode::PERMANENT_REDIRECT } else { status }
 }
 
 /// Builds the headers of the client's response. The redirect supplies the content's identity and
-/// lifetime; the final `response` supplies the headers that describe the body.
+/// lifetime; the final `response` supplies the headers that describe the body. `implied_ms` is from
+/// [`find_implied_lifetime_ms`].
 pub fn merge_headers(
-    status: StatusCode,
+    implied_ms: u64,
     redirect: &HeaderMap,
     response: &HeaderMap,
     rules: &CachingRules,
@@ -312,7 +304,7 @@ pub fn merge_headers(
         let all: Vec<&[u8]> = all.map(HeaderValue::as_bytes).collect();
         hop::set(&mut headers, VARY, all.join(&b", "[..]));
     }
-    let stricter = stricter_limit(status, redirect, response, rules);
+    let stricter = stricter_limit(implied_ms, redirect, response, rules);
     for name in CACHING.iter().chain(&rules.targeted) {
         headers.remove(name);
         let source = if stricter.is_some() { response } else { redirect };
@@ -321,7 +313,26 @@ pub fn merge_headers(
         headers.extend(value.map(|value| (name.clone(), value.clone())));
     }
     headers.extend(stricter.map(|limit| (CACHE_CONTROL, limit)));
+    keep_revalidation(&mut headers, response, rules);
     headers
+}
+
+/// Forbids stale use of the `merged` response if the last host does. `must-revalidate` would also let
+/// a response to `Authorization` be shared.
+fn keep_revalidation(merged: &mut HeaderMap, response: &HeaderMap, rules: &CachingRules) {
+    let rules = CachingRules {
+        targeted: rules.targeted.clone(),
+        stale_despite_s_maxage: rules.stale_despite_s_maxage,
+        ..CachingRules::default()
+    };
+    let times = ExchangeTimes { request_ms: 0, response_ms: 0 };
+    let own = freshness(merged, times, &rules);
+    if own.lifetime_ms > 0 && !own.never_stale && freshness(response, times, &rules).never_stale {
+        let stated = merged.get(CACHE_CONTROL).map(HeaderValue::as_bytes);
+        let all: Vec<&[u8]> = stated.into_iter().chain([&b"proxy-revalidate"[..]]).collect();
+        let line = all.join(&b", "[..]);
+        hop::set(merged, CACHE_CONTROL, line);
+    }
 }
 
 /// The links to other pages of a listing in the final `response` from `destination`, if that is the
@@ -363,7 +374,7 @@ pub fn add_links(headers: &mut HeaderMap, links: &[String]) {
 /// content stays fresh. The last host never sees the client's credentials, so its `public` is
 /// ignored.
 fn stricter_limit(
-    status: StatusCode,
+    implied_ms: u64,
     redirect: &HeaderMap,
     answer: &HeaderMap,
     rules: &CachingRules,
@@ -388,13 +399,11 @@ fn stricter_limit(
             lifetime_ms.map(ReuseLimit::LifetimeMs)
         }
     };
-    let is_permanent =
-        matches!(status, StatusCode::MOVED_PERMANENTLY | StatusCode::PERMANENT_REDIRECT);
     let redirect = limit(redirect);
     let answer = limit(answer)?;
     let is_stricter = match redirect {
         Some(redirect) => answer < redirect,
-        None => is_permanent || answer <= ReuseLimit::LifetimeMs(0),
+        None => answer < ReuseLimit::LifetimeMs(implied_ms.max(1)),
     };
     is_stricter.then(|| match answer {
         ReuseLimit::Store => HeaderValue::from_static("no-store"),

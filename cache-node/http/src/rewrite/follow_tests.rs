@@ -185,13 +185,12 @@ fn identity_headers_come_from_the_redirect_and_others_from_the_final_response() 
         ("vary", "origin, accept"),
     ]);
     let rules = CachingRules::default();
-    assert_eq!(merge_headers(StatusCode::FOUND, &redirect, &answer, &rules), expected);
+    assert_eq!(merge_headers(0, &redirect, &answer, &rules), expected);
     // If the redirect states no entity-tag for the file, the final response's tag is used.
-    let plain =
-        merge_headers(StatusCode::FOUND, &headers(&[("etag", "\"text\"")]), &answer, &rules);
+    let plain = merge_headers(0, &headers(&[("etag", "\"text\"")]), &answer, &rules);
     assert_eq!(plain["etag"], "\"cdn\"");
     let cookie = headers(&[("set-cookie", "user=1")]);
-    let personal = merge_headers(StatusCode::FOUND, &cookie, &answer, &rules);
+    let personal = merge_headers(0, &cookie, &answer, &rules);
     assert_eq!(personal.get_all(SET_COOKIE).iter().collect::<Vec<_>>(), ["user=1"]);
 }
 
@@ -204,7 +203,9 @@ fn stricter_cache_limit_of_redirect_and_response_applies() {
         (302, "", "max-age=0", "max-age=0"),
         // `public` is ignored from a host that never saw the client's credentials.
         (301, "", "public, max-age=90", "max-age=90"),
-        (308, "", "s-maxage=90", "max-age=90"),
+        (308, "", "s-maxage=90", "max-age=90, proxy-revalidate"),
+        (301, "", "max-age=90, must-revalidate", "max-age=90, proxy-revalidate"),
+        (302, "max-age=60", "max-age=90, must-revalidate", "max-age=60, proxy-revalidate"),
         (301, "", "", ""),
         (302, "public, max-age=60", "max-age=90", "public, max-age=60"),
         (302, "public, max-age=60", "", "public, max-age=60"),
@@ -219,7 +220,7 @@ fn stricter_cache_limit_of_redirect_and_response_applies() {
         };
         let status = StatusCode::from_u16(status).unwrap();
         let joined = merge_headers(
-            status,
+            find_implied_lifetime_ms(&site("origin = 'http://o.test'"), &HeaderMap::new(), status),
             &cache_control(redirect),
             &cache_control(answer),
             &CachingRules::default(),
@@ -252,9 +253,9 @@ fn a_default_lifetime_does_not_outlast_the_content_behind_a_redirect() {
         ("cookie", "max-age=1", false),
     ] {
         let content = headers(&[("cache-control", control)]);
-        let status =
-            judge_redirect(&site, &headers(&[(request, "a")]), StatusCode::FOUND, &content);
-        let merged = merge_headers(status, &HeaderMap::new(), &content, &site.rules);
+        let implied_ms =
+            find_implied_lifetime_ms(&site, &headers(&[(request, "a")]), StatusCode::FOUND);
+        let merged = merge_headers(implied_ms, &HeaderMap::new(), &content, &site.rules);
         assert_eq!(merged, if is_kept { content } else { HeaderMap::new() }, "{request} {control}");
     }
 }

@@ -194,8 +194,9 @@ fn merge_redirects(
         bounds.apply_behind_redirect(site, destination, &mut response.headers);
     }
     for (status, redirect) in redirects.iter().rev() {
-        let status = follow::judge_redirect(site, &request.headers, *status, &response.headers);
-        response.headers = follow::merge_headers(status, redirect, &response.headers, &site.rules);
+        let implied_ms = follow::find_implied_lifetime_ms(site, &request.headers, *status);
+        response.headers =
+            follow::merge_headers(implied_ms, redirect, &response.headers, &site.rules);
     }
     follow::add_links(&mut response.headers, &pages);
 }
