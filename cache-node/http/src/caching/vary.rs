@@ -77,6 +77,16 @@ pub fn is_unbounded(response: &HeaderMap) -> bool {
     parse_vary(response.get_all(http::header::VARY).iter().map(HeaderValue::as_bytes)).is_none()
 }
 
+/// The mark of a request under the `Vary` of a `response`; `None` if that does not vary.
+pub(crate) fn find_mark(
+    response: &[Header],
+    secret: &[u8; 32],
+    request: &HeaderMap,
+) -> Option<blake3::Hash> {
+    let names = stored_vary(response).filter(|names| !names.is_empty())?;
+    Some(mark(secret, &names, request))
+}
+
 /// Adds the marks of the request to the headers of its response.
 pub fn marked(mut stored: Vec<Header>, secret: &[u8; 32], request: &HeaderMap) -> Vec<Header> {
     let before = EncodingMark::from_stored(&stored);

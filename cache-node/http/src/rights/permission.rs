@@ -12,9 +12,11 @@ use http::header::IF_MATCH;
 use http::{HeaderMap, StatusCode};
 use shoal_proto::{Header, ObjectHead};
 
+use super::claim::{AccessClaim, PermissionKey};
 use super::headers;
 use crate::caching::conditional::demands_version;
 use crate::caching::freshness::is_confirmed_per_use;
+use crate::caching::vary;
 use crate::caching::version::ContentVersion;
 use crate::message::digest::{self, Sha256};
 use crate::message::hop::{self, HeaderLookup};
@@ -34,6 +36,8 @@ pub struct Permission {
     source: ContentSource,
     /// The response headers that the same identity may get again.
     headers: Vec<Header>,
+    /// The response's `Vary`.
+    vary: Vec<Header>,
     /// The response was not a `304`.
     is_complete: bool,
 }
@@ -105,11 +109,15 @@ impl Permission {
     ) -> (Self, Vec<Header>) {
         let is_complete = response.0 != StatusCode::NOT_MODIFIED;
         let (headers, once) = headers::split(response.1, is_complete);
+        let mut vary = hop::to_stored(response.1);
+        vary.retain(|header| header.name == "vary");
+        vary.shrink_to_fit();
         (
             Self {
                 version: ContentVersion::from_response(response, sent),
                 source,
                 headers,
+                vary,
                 is_complete,
             },
             once,
@@ -208,6 +216,17 @@ impl Permission {
         self.source.locator(policy, &self.headers)
     }
 
+    /// The key of the client's permission for the variant that `request` selects; `None` if the response
+    /// does not vary, or names no version.
+    pub fn find_variant_key(
+        &self,
+        claim: &AccessClaim,
+        request: &HeaderMap,
+    ) -> Option<PermissionKey> {
+        let mark = vary::find_mark(&self.vary, &claim.own, request)?;
+        self.version.is_named().then(|| mark.into())
+    }
+
     /// Whether the response proves a permission for the whole scope. A login page states no digest.
     pub fn proves_scope(&self) -> bool {
         self.version.digest.is_some()
@@ -240,7 +259,11 @@ impl Permission {
 
     /// The size of the cached headers, in bytes.
     pub fn header_bytes(&self) -> usize {
-        self.headers.iter().map(|header| header.name.len() + header.value.len()).sum()
+        self.headers
+            .iter()
+            .chain(&self.vary)
+            .map(|header| header.name.len() + header.value.len())
+            .sum()
     }
 
     /// The head with which the client gets `stored`. `once` are the headers for this one request.

@@ -64,7 +64,7 @@ impl Authorization {
         }
         let period = Duration::from_secs(site.rights.remember_s);
         let arrived = clock::monotonic();
-        let remembered = inner.permissions.find(&claim, policy, period, arrived);
+        let remembered = inner.permissions.find(&claim, headers, policy, period, arrived);
         let this = Self {
             claim,
             arrived,

@@ -131,7 +131,14 @@ impl FetcherState {
             if is_personal {
                 self.permissions.forget(&authorization.claim);
             } else {
-                self.permissions.grant(&authorization.claim, &permission, sent, remembered, period);
+                self.permissions.grant(
+                    &authorization.claim,
+                    &request.headers,
+                    &permission,
+                    sent,
+                    remembered,
+                    period,
+                );
             }
             *grant = Some(HeldPermission {
                 permission: Arc::clone(&permission),

@@ -1,6 +1,9 @@
 //! Caches the permissions that origins have granted to this node's clients, for sites with `access
 //! = "origin"`.
 //!
+//! A permission names one variant of a URL. All anonymous clients have the same identity, whatever their
+//! language, so the permissions for other variants stay beside the latest one, and end with it.
+//!
 //! Invariants: a permission's age counts from when its request was sent, and the first refusal
 //! revokes it. Clients and URLs are identified only by keyed hashes. The number and size of
 //! permissions are bounded, and they never leave this node.
@@ -8,7 +11,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use http::StatusCode;
+use http::{HeaderMap, StatusCode};
 use parking_lot::Mutex;
 use shoal_http::rights::public::PublicRecord;
 use shoal_http::rights::{AccessClaim, Permission, PermissionKey};
@@ -23,8 +26,22 @@ const DOCUMENTS_MAX: usize = 256;
 /// A permission with more bytes of headers is not remembered.
 const HEADER_BYTES_MAX: usize = 4_096;
 
-/// When a permission was requested, the permission, and how long it is kept.
-type PermissionEntry = (Instant, Arc<Permission>, Duration);
+#[derive(Clone)]
+struct PermissionEntry {
+    permission: Arc<Permission>,
+    /// When the permission was requested.
+    sent: Instant,
+    /// How long it is kept.
+    kept: Duration,
+    /// Since when every response to the client has been a variant of the URL.
+    variants_since: Instant,
+}
+
+impl PermissionEntry {
+    fn is_younger(&self, period: Duration, now: Instant) -> bool {
+        now.saturating_duration_since(self.sent) < period
+    }
+}
 
 /// The remembered permissions.
 #[derive(Default)]
@@ -40,17 +57,18 @@ impl Permissions {
     pub(crate) fn find(
         &self,
         claim: &AccessClaim,
+        request: &HeaderMap,
         policy: &RequestPolicy,
         period: Duration,
         now: Instant,
     ) -> Option<Arc<Permission>> {
         let granted = self.granted.lock();
-        let valid = |key: &PermissionKey| {
-            let (at, permission, _) = granted.get(key)?;
-            (now.saturating_duration_since(*at) < period).then_some(permission)
-        };
-        if let Some(own) = valid(&claim.own) {
-            return Some(Arc::clone(own));
+        let valid = |key: &PermissionKey| granted.get(key).filter(|it| it.is_younger(period, now));
+        if let Some(latest) = valid(&claim.own) {
+            let variant =
+                latest.permission.find_variant_key(claim, request).as_ref().and_then(valid);
+            let variant = variant.filter(|it| it.variants_since == latest.variants_since);
+            return Some(Arc::clone(&variant.unwrap_or(latest).permission));
         }
         let scope = claim.scope.as_ref()?;
         let is_reader = scope.readers.iter().any(|right| valid(right).is_some());
@@ -64,7 +82,7 @@ impl Permissions {
             }
             None => valid(&scope.anonymous),
         };
-        other?.for_readers(policy).map(Arc::new)
+        other?.permission.for_readers(policy).map(Arc::new)
     }
 
     /// Like [`Permissions::find`], but ignores permissions that only an anonymous client obtained.
@@ -93,8 +111,10 @@ impl Permissions {
 
     fn get(&self, key: &PermissionKey, period: Duration, now: Instant) -> Option<Arc<Permission>> {
         let granted = self.granted.lock();
-        let (at, permission, _) = granted.get(key)?;
-        (now.saturating_duration_since(*at) < period).then(|| Arc::clone(permission))
+        granted
+            .get(key)
+            .filter(|it| it.is_younger(period, now))
+            .map(|it| Arc::clone(&it.permission))
     }
 
     /// Remembers the permission from a request that was sent at `sent`. Permissions last for
@@ -102,6 +122,7 @@ impl Permissions {
     pub(crate) fn grant(
         &self,
         claim: &AccessClaim,
+        request: &HeaderMap,
         permission: &Arc<Permission>,
         sent: Instant,
         period: Duration,
@@ -118,12 +139,16 @@ impl Permissions {
         // A successful response to an unknown client may be a login page, so only a known reader
         // proves that the URL is in the scope.
         let known = scope.and_then(|scope| granted.get(&scope.readers[0]));
-        let is_reader = reader.is_some()
-            || known.is_some_and(|(at, ..)| sent.saturating_duration_since(*at) < period);
+        let is_reader = reader.is_some() || known.is_some_and(|it| it.is_younger(period, sent));
         let presence = if is_reader { scope.and_then(|scope| scope.presence) } else { None };
-        granted.sweep(|(at, _, period)| sent.saturating_duration_since(*at) < *period);
-        for key in [Some(claim.own), reader, presence].into_iter().flatten() {
-            granted.insert(key, (sent, Arc::clone(permission), kept));
+        granted.sweep(|it| it.is_younger(it.kept, sent));
+        let variant = permission.find_variant_key(claim, request);
+        let variants_since =
+            variant.and(granted.get(&claim.own)).map_or(sent, |it| it.variants_since);
+        let entry =
+            PermissionEntry { permission: Arc::clone(permission), sent, kept, variants_since };
+        for key in [Some(claim.own), variant, reader, presence].into_iter().flatten() {
+            granted.insert(key, entry.clone());
         }
     }
 
@@ -159,7 +184,7 @@ impl Permissions {
 
 #[cfg(test)]
 mod tests {
-    use http::HeaderMap;
+    use http::header::{ACCEPT_LANGUAGE, ETAG, VARY};
     use shoal_http::rewrite::follow::ContentSource;
     use shoal_http::rights::ScopeClaim;
 
@@ -187,7 +212,7 @@ mod tests {
     }
 
     fn has(permissions: &Permissions, claim: &AccessClaim, now: Instant) -> bool {
-        permissions.find(claim, &RequestPolicy::default(), MINUTE, now).is_some()
+        permissions.find(claim, &HeaderMap::new(), &RequestPolicy::default(), MINUTE, now).is_some()
     }
 
     #[test]
@@ -195,13 +220,13 @@ mod tests {
         let permissions = Permissions::default();
         let start = clock::monotonic();
         let tagged = permission("etag", "\"1\"");
-        permissions.grant(&claim(1, 1), &tagged, start, MINUTE, MINUTE);
+        permissions.grant(&claim(1, 1), &HeaderMap::new(), &tagged, start, MINUTE, MINUTE);
         assert!(has(&permissions, &claim(1, 1), start + MINUTE / 2));
         assert!(!has(&permissions, &claim(1, 1), start + MINUTE));
         assert!(!has(&permissions, &claim(2, 1), start), "another client");
         permissions.revoke(&claim(1, 1), StatusCode::FORBIDDEN);
         assert!(!has(&permissions, &claim(1, 1), start));
-        permissions.grant(&claim(0, 1), &tagged, start, MINUTE, MINUTE);
+        permissions.grant(&claim(0, 1), &HeaderMap::new(), &tagged, start, MINUTE, MINUTE);
         assert!(
             has(&permissions, &claim(2, 1), start),
             "an anonymous permission covers every client"
@@ -213,6 +238,7 @@ mod tests {
         );
         permissions.grant(
             &claim(1, 1),
+            &HeaderMap::new(),
             &permission("link", &"a".repeat(HEADER_BYTES_MAX)),
             start,
             MINUTE,
@@ -228,11 +254,11 @@ mod tests {
         let day = MINUTE * 1_440;
         let digest = permission("docker-content-digest", &format!("sha256:{}", "ab".repeat(32)));
         for (client, url) in [(1, 1), (0, 1), (0, 5)] {
-            permissions.grant(&claim(client, url), &digest, start, MINUTE, day);
+            permissions.grant(&claim(client, url), &HeaderMap::new(), &digest, start, MINUTE, day);
         }
         let later = start + MINUTE * 60;
         for _ in 0..300 {
-            permissions.grant(&claim(3, 1), &digest, later, MINUTE, day);
+            permissions.grant(&claim(3, 1), &HeaderMap::new(), &digest, later, MINUTE, day);
         }
         let had = |client, url| {
             permissions
@@ -242,9 +268,46 @@ mod tests {
         assert!(!has(&permissions, &claim(1, 1), later));
         assert_eq!([had(1, 1), had(1, 5), had(1, 6)], [true, true, false]);
         assert_eq!([had(2, 1), had(2, 5)], [false, false], "only a guest has read these");
-        permissions.grant(&claim(1, 5), &digest, later, MINUTE, day);
+        permissions.grant(&claim(1, 5), &HeaderMap::new(), &digest, later, MINUTE, day);
         permissions.revoke(&claim(1, 1), StatusCode::UNAUTHORIZED);
         assert!(!had(1, 5), "the password was refused");
+    }
+
+    #[test]
+    fn each_variant_has_a_permission_until_the_client_is_refused() {
+        let permissions = Permissions::default();
+        let start = clock::monotonic();
+        let header = |name, value: &str| (name, value.parse().unwrap());
+        let request = |language| HeaderMap::from_iter([header(ACCEPT_LANGUAGE, language)]);
+        let grant = |language, at| {
+            let tag = header(ETAG, &format!("\"{language}\""));
+            let headers = HeaderMap::from_iter([tag, header(VARY, "accept-language")]);
+            let response = (StatusCode::OK, &headers, Some(1));
+            let granted = Arc::new(
+                Permission::from_response(response, ContentSource::Requested, &HeaderMap::new()).0,
+            );
+            permissions.grant(&claim(1, 1), &request(language), &granted, at, MINUTE, MINUTE);
+            Some(granted)
+        };
+        let find = |language, now| {
+            permissions.find(
+                &claim(1, 1),
+                &request(language),
+                &RequestPolicy::default(),
+                MINUTE,
+                now,
+            )
+        };
+        let later = start + MINUTE / 2;
+        let english = grant("en", start);
+        let german = grant("de", later);
+        assert_eq!(find("en", later), english);
+        assert_eq!(find("de", later), german);
+        assert_ne!(find("en", start + MINUTE), english, "it has expired");
+        permissions.revoke(&claim(1, 1), StatusCode::FORBIDDEN);
+        assert_eq!(find("en", later), None);
+        grant("de", later);
+        assert_ne!(find("en", later), english, "it was revoked");
     }
 
     #[test]
@@ -253,9 +316,16 @@ mod tests {
         let start = clock::monotonic();
         let old = permission("etag", "\"1\"");
         let new = permission("etag", "\"2\"");
-        permissions.grant(&claim(1, 1), &old, start, MINUTE, MINUTE);
+        permissions.grant(&claim(1, 1), &HeaderMap::new(), &old, start, MINUTE, MINUTE);
         for _ in 0..300 {
-            permissions.grant(&claim(2, 1), &new, start + MINUTE, MINUTE, MINUTE);
+            permissions.grant(
+                &claim(2, 1),
+                &HeaderMap::new(),
+                &new,
+                start + MINUTE,
+                MINUTE,
+                MINUTE,
+            );
         }
         assert_eq!(Arc::strong_count(&old), 1);
     }
@@ -265,19 +335,27 @@ mod tests {
         let permissions = Permissions::default();
         let now = clock::monotonic();
         let digest = permission("docker-content-digest", &format!("sha256:{}", "ab".repeat(32)));
-        permissions.grant(&claim(1, 1), &digest, now, MINUTE, MINUTE);
+        permissions.grant(&claim(1, 1), &HeaderMap::new(), &digest, now, MINUTE, MINUTE);
         assert!(!has(&permissions, &claim(1, 5), now), "not known to be there");
-        permissions.grant(&claim(2, 5), &digest, now, MINUTE, MINUTE);
+        permissions.grant(&claim(2, 5), &HeaderMap::new(), &digest, now, MINUTE, MINUTE);
         assert!(has(&permissions, &claim(1, 5), now));
         permissions.grant(
             &claim(3, 1),
+            &HeaderMap::new(),
             &permission("content-type", "text/html"),
             now,
             MINUTE,
             MINUTE,
         );
         assert!(!has(&permissions, &claim(3, 5), now), "a login page opens no scope");
-        permissions.grant(&claim(3, 7), &permission("etag", "\"1\""), now, MINUTE, MINUTE);
+        permissions.grant(
+            &claim(3, 7),
+            &HeaderMap::new(),
+            &permission("etag", "\"1\""),
+            now,
+            MINUTE,
+            MINUTE,
+        );
         assert!(
             !has(&permissions, &claim(1, 7), now),
             "only a client without access to the scope has seen it"
