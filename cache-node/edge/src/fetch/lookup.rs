@@ -27,6 +27,10 @@ use super::sources::from_store::LocalLookup;
 use crate::clock;
 use crate::metrics::ResponseSource;
 
+/// How often a request waits for a response that it cannot use. After one error or private response,
+/// the next may be shareable.
+const WASTED_WAITS_MAX: u32 = 2;
+
 /// The state of a request.
 enum ReadState {
     /// Look in the store.
@@ -37,6 +41,8 @@ enum ReadState {
     Check(FoundObject),
     /// The request waited for a response that turned out to be an error, or private to one user.
     Unshared,
+    /// The request must not wait for others any longer.
+    Alone,
     /// No shared response applies: ask the origin, which may confirm the object that was found.
     Validate(Option<FoundObject>),
     /// Pass the request to the origin unchanged, and do not store the response.
@@ -89,21 +95,23 @@ fn check_selected(found: FoundObject, request: &FetchRequest) -> ReadState {
 /// check of its permission replaces the copy. A request that passes through would leave it in place.
 fn look_for_demanded_version(found: FoundObject, request: &FetchRequest) -> ReadState {
     let Some(grant) = request.grant() else { return ReadState::Pass };
-    let evidence = AccessEvidence::Permission {
-        policy: &request.policy,
-        permission: &grant.permission,
-        basis: grant.basis,
-        locator: request.locator,
-    };
     if request.policy.digest.is_some() || request.has_signed_conditions() {
         ReadState::Pass
     } else if grant.basis == PermissionBasis::Remembered {
         ReadState::Probe
-    } else if evidence.allows(&request.site, &parts::whole(found.head())) {
-        ReadState::Pass
-    } else {
+    } else if request.origin_confirmed_other_version(&parts::whole(found.head())) {
         ReadState::Answered(LookupResult::Object(found))
+    } else {
+        ReadState::Pass
     }
+}
+
+/// Whether a `304` to the client's own request would let it use an expired copy.
+fn may_validate_alone(expired: &FoundObject, request: &FetchRequest) -> bool {
+    request.own_url.is_none()
+        && !expired.is_outline()
+        && request.list_unwanted_credentials(expired.head()).is_empty()
+        && AccessEvidence::Lifetime(&request.headers).allows(&request.site, expired.head())
 }
 
 /// Answers with a response that a flight did not store.
@@ -148,7 +156,7 @@ impl Fetcher {
         attempts: &mut Range<u32>,
     ) -> Result<LookupResult> {
         let url = request.key;
-        let mut has_waited = false;
+        let mut wasted_waits = 0;
         let mut joined = None;
         let is_fallback = request.fallback_reason().is_some();
         // Without a permission, the request's own attempt has not looked on other nodes.
@@ -164,32 +172,23 @@ impl Fetcher {
                 ReadState::Join if is_fallback && !has_outage_grant => {
                     return Err(FetchError::NotCached);
                 }
-                ReadState::LookUp => match self.find_stored_or_lent(request).await {
-                    LocalLookup::Found(found) => ReadState::Check(found),
-                    LocalLookup::Stale(found) => {
-                        if !request.has_signed_conditions() {
-                            self.inner.start_flight("refresh", request.for_refresh(found.head()));
-                        }
-                        ReadState::Check(found)
-                    }
-                    _ if request.client.only_if_cached => return Err(FetchError::NotCached),
-                    _ if request.has_signed_conditions() => ReadState::Pass,
-                    LocalLookup::Unconfirmed(found) => ReadState::Validate(Some(found)),
-                    LocalLookup::Nothing if self.inner.is_unshared(request) => {
-                        ReadState::Validate(None)
-                    }
-                    LocalLookup::Nothing => ReadState::Join,
-                },
+                ReadState::LookUp => {
+                    let stored = self.find_stored_or_lent(request).await;
+                    self.use_stored(stored, request, wasted_waits < WASTED_WAITS_MAX)?
+                }
                 ReadState::Join => {
                     self.admit_miss(request)?;
                     let is_first = joined.replace(request.key) != Some(request.key);
                     self.join(request, is_first).await?
                 }
-                // After an error or a private response, the next response may be shareable.
-                ReadState::Unshared if !std::mem::replace(&mut has_waited, true) => {
+                ReadState::Unshared => {
+                    wasted_waits += 1;
                     ReadState::LookUp
                 }
-                ReadState::Unshared => ReadState::Validate(None),
+                ReadState::Alone => {
+                    wasted_waits = WASTED_WAITS_MAX;
+                    ReadState::LookUp
+                }
                 ReadState::Check(found) if self.inner.selects(found.head(), request) => {
                     check_selected(found, request)
                 }
@@ -198,7 +197,7 @@ impl Fetcher {
                         Some(variant) => {
                             request.key = variant;
                             request.variant_of = Some(url);
-                            has_waited = false;
+                            wasted_waits = 0;
                             ReadState::LookUp
                         }
                         None => ReadState::Pass,
@@ -214,6 +213,32 @@ impl Fetcher {
                 ReadState::Answered(answer) => return Ok(self.offer_request(request, answer)),
             };
         }
+    }
+
+    /// Decides the next state by what is stored. `may_wait` allows the request to join a flight.
+    fn use_stored(
+        &self,
+        stored: LocalLookup,
+        request: &FetchRequest,
+        may_wait: bool,
+    ) -> Result<ReadState> {
+        Ok(match stored {
+            LocalLookup::Found(found) => ReadState::Check(found),
+            LocalLookup::Stale(found) => {
+                if !request.has_signed_conditions() {
+                    self.inner.start_flight("refresh", request.for_refresh(found.head()));
+                }
+                ReadState::Check(found)
+            }
+            _ if request.client.only_if_cached => return Err(FetchError::NotCached),
+            _ if request.has_signed_conditions() => ReadState::Pass,
+            LocalLookup::Unconfirmed(found) => ReadState::Validate(Some(found)),
+            _ if may_wait && !self.inner.is_unshared(request) => ReadState::Join,
+            LocalLookup::Expired(found) if may_validate_alone(&found, request) => {
+                ReadState::Validate(Some(found))
+            }
+            LocalLookup::Expired(_) | LocalLookup::Nothing => ReadState::Validate(None),
+        })
     }
 
     /// Offers the request to a copy that it will read, which may have to continue from the origin.
@@ -293,7 +318,7 @@ impl Fetcher {
             }
             landed = wait_for_outcome(&mut outcome) => landed,
             () = self.inner.fills.wait_for_other_user(&request.key, hash_user), if !started_flight => {
-                return Ok(ReadState::Validate(None));
+                return Ok(ReadState::Alone);
             }
         };
         if let Some(Ok(response)) = own_response.as_mut().map(|response| response.try_recv()) {

@@ -389,8 +389,7 @@ fn write_personal_revalidation(writer: &mut StoryWriter<'_>) {
         writer.add_crowd(|writer, _| writer.draw_guest());
     } else {
         let login = writer.rng.pick(&LOGINS);
-        let users = [1, 2].map(|user| Click { node: writer.node, ..writer.draw_user(user, login) });
-        writer.steps.push(StoryStep::Crowd(users.into()));
+        writer.add_crowd(|writer, user| writer.draw_user(user, login));
     }
     writer.add(StoryWriter::draw_guest);
 }

@@ -42,6 +42,8 @@ pub(crate) enum LocalLookup {
     Stale(FoundObject),
     /// A response that has to be validated for every use.
     Unconfirmed(FoundObject),
+    /// A response that has to be validated once.
+    Expired(FoundObject),
     /// No response that could be served now.
     Nothing,
 }
@@ -131,10 +133,10 @@ impl Fetcher {
                 LocalLookup::Stale(found(Lookup::Stale(StaleReason::Revalidating)))
             }
             CopyVerdict::NeverFresh => LocalLookup::Unconfirmed(found(Lookup::Hit)),
-            CopyVerdict::Confirm
-            | CopyVerdict::Expired
-            | CopyVerdict::Outdated
-            | CopyVerdict::Gone => LocalLookup::Nothing,
+            CopyVerdict::Expired => LocalLookup::Expired(found(Lookup::Hit)),
+            CopyVerdict::Confirm | CopyVerdict::Outdated | CopyVerdict::Gone => {
+                LocalLookup::Nothing
+            }
         }
     }
 }
