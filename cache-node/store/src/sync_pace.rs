@@ -2,9 +2,14 @@
 //!
 //! A body of known length may be as far ahead of the disk as the kernel's limit on dirty pages allows,
 //! since its clients do not wait for the last sync. Those of other bodies do, so that sync is kept short.
+//!
+//! Decided: a sync every 64 MiB slows a fast download by a tenth. Without any, a prefetch or a pin would
+//! wait for the disk after the download, instead of during it.
 
-/// A sync starts after this many written bytes.
-const SYNC_BYTES: u64 = 64 * 1024 * 1024;
+/// After how many written bytes a sync starts.
+const fn find_sync_bytes(has_known_length: bool) -> u64 {
+    (if has_known_length { 256 } else { 64 }) * 1024 * 1024
+}
 
 /// What a writer does after a write.
 #[derive(Debug, PartialEq, Eq)]
@@ -25,7 +30,9 @@ pub(super) struct SyncPace {
 impl SyncPace {
     pub(super) fn on_write(&mut self, bytes: u64, has_known_length: bool) -> SyncStep {
         self.written_bytes += bytes;
-        if self.written_bytes < SYNC_BYTES || (self.is_syncing && has_known_length) {
+        if self.written_bytes < find_sync_bytes(has_known_length)
+            || (self.is_syncing && has_known_length)
+        {
             return SyncStep::Continue;
         }
         if self.is_syncing {
@@ -47,9 +54,10 @@ mod tests {
     #[test]
     fn one_sync_runs_at_a_time_and_only_bodies_of_unknown_length_wait_for_it() {
         for (has_known_length, step) in [(true, SyncStep::Continue), (false, SyncStep::Wait)] {
+            let bytes = find_sync_bytes(has_known_length);
             let mut pace = SyncPace::default();
-            assert_eq!(pace.on_write(SYNC_BYTES, has_known_length), SyncStep::Start);
-            assert_eq!(pace.on_write(SYNC_BYTES - 1, has_known_length), SyncStep::Continue);
+            assert_eq!(pace.on_write(bytes, has_known_length), SyncStep::Start);
+            assert_eq!(pace.on_write(bytes - 1, has_known_length), SyncStep::Continue);
             assert_eq!(pace.on_write(1, has_known_length), step);
             pace.on_synced();
             assert_eq!(pace.on_write(1, has_known_length), SyncStep::Start);

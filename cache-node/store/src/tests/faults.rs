@@ -112,9 +112,9 @@ async fn object_is_never_stored_after_a_failed_sync() {
 
 #[tokio::test]
 async fn large_body_is_synced_during_the_fill() {
-    const CHUNKS: usize = 260;
+    const CHUNKS: usize = 1_028;
     let dir = tempfile::tempdir().unwrap();
-    let store = open(dir.path(), 128 * MIB, 0).await;
+    let store = open(dir.path(), 512 * MIB, 0).await;
     let partial = store.begin(head(1, Some(CHUNKS * CHUNK))).await.unwrap();
     let chunk = body(1, CHUNK);
     fail_next(&store, FileOperation::Sync, Errno::IO);
@@ -126,7 +126,7 @@ async fn large_body_is_synced_during_the_fill() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(60), failed).await.expect("no sync after 64 MiB");
+    tokio::time::timeout(Duration::from_secs(60), failed).await.expect("no sync after 256 MiB");
     let error = partial.finish((CHUNKS * CHUNK) as u64).await.unwrap_err();
     assert!(matches!(error, StoreError::NotStored { .. }), "{error}");
     assert!(store.get(&key(1)).await.is_none());
