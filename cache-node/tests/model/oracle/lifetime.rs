@@ -61,7 +61,10 @@ pub(super) fn has_redirect_without_lifetime(
 ) -> bool {
     let ttl = site.ttl(path);
     ["default_s", "forced_s"].iter().all(|key| read_seconds(&ttl[key]).is_none())
-        && ending.redirects.iter().any(|it| it.status == 302 && stated_lifetime(it).is_none())
+        && ending
+            .redirects
+            .iter()
+            .any(|it| matches!(it.status, 302 | 303 | 307) && stated_lifetime(it).is_none())
 }
 
 /// Whether a URL names its content by a SHA-256.
