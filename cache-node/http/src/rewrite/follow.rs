@@ -326,12 +326,16 @@ fn keep_revalidation(merged: &mut HeaderMap, response: &HeaderMap, rules: &Cachi
         ..CachingRules::default()
     };
     let times = ExchangeTimes { request_ms: 0, response_ms: 0 };
-    let own = freshness(merged, times, &rules);
-    if own.lifetime_ms > 0 && !own.never_stale && freshness(response, times, &rules).never_stale {
-        let stated = merged.get(CACHE_CONTROL).map(HeaderValue::as_bytes);
+    let is_strict = |headers: &HeaderMap| freshness(headers, times, &rules).never_stale;
+    if is_strict(merged) || !is_strict(response) {
+        return;
+    }
+    let targeted = rules.targeted.iter().filter(|name| merged.contains_key(*name));
+    for name in targeted.cloned().chain([CACHE_CONTROL]).collect::<Vec<_>>() {
+        let stated = merged.get(&name).map(HeaderValue::as_bytes);
         let all: Vec<&[u8]> = stated.into_iter().chain([&b"proxy-revalidate"[..]]).collect();
         let line = all.join(&b", "[..]);
-        hop::set(merged, CACHE_CONTROL, line);
+        hop::set(merged, name, line);
     }
 }
 

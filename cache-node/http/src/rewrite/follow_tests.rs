@@ -230,6 +230,28 @@ fn stricter_cache_limit_of_redirect_and_response_applies() {
 }
 
 #[test]
+fn content_that_must_be_revalidated_is_never_stale_behind_a_redirect() {
+    let site = site("origin = 'http://o.test'\nttl.default_s = 2");
+    let times = ExchangeTimes { request_ms: 0, response_ms: 0 };
+    for redirect in
+        [("server", "a"), ("cache-control", "public"), ("cdn-cache-control", "max-age=1")]
+    {
+        for content in ["max-age=4, must-revalidate", "must-revalidate", "s-maxage=2", "max-age=4"]
+        {
+            let merged = merge_headers(
+                2_000,
+                &headers(&[redirect]),
+                &headers(&[("cache-control", content)]),
+                &site.rules,
+            );
+            let merged = freshness(&merged, times, &site.rules);
+            assert!(merged.lifetime_ms > 0, "{redirect:?} {content}");
+            assert_eq!(merged.never_stale, content != "max-age=4", "{redirect:?} {content}");
+        }
+    }
+}
+
+#[test]
 fn links_to_other_pages_survive_redirects_within_the_origin() {
     let links = "<https://hub.test/t?c=2,3>; rel=\"next\", <?c=0>; rel=\"first prev\", \
                  </x?sig=secret>; rel=self, <4>; REL=last, nonsense";
