@@ -3,7 +3,8 @@
 //! A copy counts as stored once a client has received it. Its age counts as the greatest possible one.
 
 use super::log::{
-    OriginFetch, PUBLICATION_DELAY, RuleChecks, StoryLog, StoryRule, VisitorCall, may_have_login,
+    OriginFetch, PUBLICATION_DELAY, RuleChecks, StoryLog, StoryRule, VisitorCall, has_login,
+    may_have_login,
 };
 use super::terms::{OriginGzip, ReuseTerms};
 
@@ -21,6 +22,10 @@ const BRIDGED: StoryRule = StoryRule::unless_overloaded(
 );
 const VALIDATED: StoryRule =
     StoryRule::unless_overloaded("validations", "an expired copy is fetched without its validator");
+const OWN_PAGE: StoryRule = StoryRule::certain(
+    "private pages with a guest's date",
+    "a date confirms a guest's page for a user",
+);
 const ONLY_CACHED: StoryRule =
     StoryRule::certain("requests with only-if-cached", "only-if-cached waits for the origin");
 
@@ -97,7 +102,16 @@ impl KnownCopy<'_> {
 
         let must_bridge = is_within(terms.if_error) && own.is_some_and(|it| it.page.is_failure());
         checks.require(BRIDGED, call, must_bridge.then_some(is_reused));
+        // Unlike an entity-tag, a date may be the same for the pages of all users.
+        let is_ambiguous = fetch.page.validator == "last-modified"
+            && own.is_some_and(|it| may_have_login(&it.request));
+        let may_be_own_page =
+            is_ambiguous && call.request.is_plain() && !may_have_login(&fetch.request);
+        let private = own.filter(|it| it.page.is_private_for_logins && has_login(&it.request));
+        let is_fetched = private.map(|it| it.request.is_plain());
+        checks.require(OWN_PAGE, call, if may_be_own_page { is_fetched } else { None });
         let can_validate = is_expired
+            && !is_ambiguous
             && fetch.page.status == 200
             && !fetch.page.validator.is_empty()
             && !call.click.has_campaign

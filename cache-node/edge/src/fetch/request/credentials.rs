@@ -9,11 +9,12 @@ use http::{HeaderMap, StatusCode};
 use shoal_http::caching::audience::{
     Audience, ClientCredentials, decide_audience, has_site_lifetime,
 };
+use shoal_http::caching::conditional::validators;
 use shoal_http::caching::fill_note::UserTag;
 use shoal_http::caching::freshness::ExchangeTimes;
 use shoal_http::caching::storable::ResponseFacts;
 use shoal_http::config::credentials::LoginFacts;
-use shoal_http::message::hop;
+use shoal_http::message::hop::{self, HeaderLookup};
 use shoal_proto::ObjectHead;
 
 use super::sharing_history::UserHash;
@@ -110,6 +111,19 @@ impl FetchRequest {
             return ClientCredentials::default();
         }
         credentials.outside_vary(&headers)
+    }
+
+    /// Whether a `304` would prove that the client gets the `stored` response. An application may give
+    /// each user another document under the same `Last-Modified`.
+    pub(crate) fn can_validate(&self, stored: &ObjectHead) -> bool {
+        stored.header("etag").is_some()
+            || !(stored.is_html() || stored.is_json())
+            || self.credentials().outside_vary(&hop::from_stored(&stored.headers)).is_empty()
+    }
+
+    /// The conditions with which this request validates a stored response.
+    pub(crate) fn list_validators(&self, stored: &ObjectHead) -> HeaderMap {
+        if self.can_validate(stored) { validators(stored) } else { HeaderMap::new() }
     }
 
     /// The same request without these credentials.

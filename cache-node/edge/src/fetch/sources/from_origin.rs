@@ -6,8 +6,8 @@ use std::sync::Arc;
 use http::header::{IF_MATCH, IF_UNMODIFIED_SINCE};
 use http::{HeaderMap, StatusCode};
 use shoal_http::caching::freshness::freshness;
+use shoal_http::caching::parts;
 use shoal_http::caching::storable::ResponseFacts;
-use shoal_http::caching::{conditional, parts};
 use shoal_http::message::hop;
 use shoal_proto::ObjectHead;
 use shoal_proto::manifest::chunk_size_for;
@@ -161,7 +161,8 @@ impl OriginFill<'_> {
     fn choose_headers(&mut self) -> HeaderMap {
         *self.chosen_range = ChosenRange::default();
         if let Some(stale) = &self.job.stale {
-            let mut headers = conditional::validators(&parts::whole(stale.manifest().head()));
+            let mut headers =
+                self.job.request.list_validators(&parts::whole(stale.manifest().head()));
             headers.extend(self.choose_range());
             return headers;
         }

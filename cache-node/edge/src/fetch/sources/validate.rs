@@ -160,7 +160,7 @@ impl FlightJob {
     /// Validates the whole object. If the client gets content of its own instead, which will pass
     /// through, this asks again for the client's range.
     async fn send_validation(&mut self, head: &ObjectHead) -> Result<ClassifiedResponse> {
-        let answer = self.fetch_for_fill(conditional::validators(head)).await?;
+        let answer = self.fetch_for_fill(self.request.list_validators(head)).await?;
         let request = &self.request;
         let status = answer.response.status;
         let is_personal = status == StatusCode::OK
