@@ -21,6 +21,13 @@ use super::sharing_history::UserHash;
 use super::types::{FetchRequest, OriginResponse};
 use crate::fetch::FetcherState;
 
+/// Whether the response is HTML, JSON or XML, including types such as `application/hal+json`.
+fn is_document(head: &impl HeaderLookup) -> bool {
+    let kind = head.value("content-type").unwrap_or_default().to_ascii_lowercase();
+    let kind = kind.split(|byte| *byte == b';').next().unwrap_or_default().trim_ascii();
+    ["html", "json", "xml"].iter().any(|format| kind.ends_with(format.as_bytes()))
+}
+
 impl FetcherState {
     /// A hash that is the same for the requests that wait for each other's response without a limit; 0
     /// if the key is known to be shared. Peers cannot relate the hashes of different keys.
@@ -117,7 +124,7 @@ impl FetchRequest {
     /// each user another document under the same `Last-Modified`.
     pub(crate) fn can_validate(&self, stored: &ObjectHead) -> bool {
         stored.header("etag").is_some()
-            || !(stored.is_html() || stored.is_json())
+            || !is_document(stored)
             || self.credentials().outside_vary(&hop::from_stored(&stored.headers)).is_empty()
     }
 
@@ -153,4 +160,24 @@ impl FetchRequest {
 
 fn read_head(head: &ObjectHead) -> (StatusCode, HeaderMap) {
     (StatusCode::from_u16(head.status).unwrap_or_default(), hop::from_stored(&head.headers))
+}
+
+#[cfg(test)]
+mod tests {
+    use http::header::CONTENT_TYPE;
+
+    use super::*;
+
+    #[test]
+    fn documents_include_types_with_a_suffix() {
+        for (kind, expected) in [
+            ("Text/HTML; charset=utf-8", true),
+            ("application/vnd.api+json", true),
+            ("application/xhtml+xml", true),
+            ("application/zip; name=json", false),
+        ] {
+            let head = HeaderMap::from_iter([(CONTENT_TYPE, kind.parse().unwrap())]);
+            assert_eq!(is_document(&head), expected, "{kind}");
+        }
+    }
 }
