@@ -39,6 +39,9 @@ const WINDOW_TICKS: u64 = 10;
 const LONG_TICKS: u64 = 40;
 /// A trial runs only if the rest of the fill takes this many times as long as the trial.
 const TRIAL_FACTOR: u64 = 4;
+/// The same if the link to the followers is busy. A trial delays their next chunks, and they would never
+/// catch up. Nor would a faster fill help them much.
+const UPLOADING_TRIAL_FACTOR: u64 = 128;
 /// The pause after a temporary failure, which doubles each time.
 const RETRY_TICKS: u64 = 20;
 /// The segment of the response with which the fill began.
@@ -410,10 +413,9 @@ impl SplitPlan {
         open: usize,
     ) -> Vec<SplitRequest> {
         let RateWindow { ticks, blocked_ticks, bytes } = self.window;
-        // Followers that already wait for their link gain nothing from a faster fill, and never make up
-        // for chunks that arrive out of order.
         let is_link_busy = self.is_uploading || 3 * self.uploading_ticks > self.ticks;
-        let is_affordable = !is_link_busy && left_ticks >= TRIAL_FACTOR * ticks;
+        let factor = if is_link_busy { UPLOADING_TRIAL_FACTOR } else { TRIAL_FACTOR };
+        let is_affordable = left_ticks >= factor * ticks;
         if ticks != self.window_ticks || 2 * blocked_ticks >= ticks || !is_affordable {
             return Vec::new();
         }

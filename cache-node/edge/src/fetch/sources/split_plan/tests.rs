@@ -107,16 +107,6 @@ fn a_full_link_costs_two_trials_and_none_if_followers_wait_for_their_link() {
 }
 
 #[test]
-fn a_long_fill_stays_in_order_while_followers_wait_for_their_link() {
-    let mut plan = SplitPlan::new(0..100 * CHUNKS, CHUNK, RangeSupport::Usable);
-    plan.is_uploading = true;
-    for _ in 0..SINGLE_TICKS {
-        plan.count_bytes(FIRST_SEGMENT, CHUNK);
-        assert_eq!(plan.on_tick(&[], 100).requests, []);
-    }
-}
-
-#[test]
 fn a_trial_that_only_displaces_the_first_connection_fails() {
     let mut plan = SplitPlan::new(0..CHUNKS, CHUNK, RangeSupport::Usable);
     let mut newest = FIRST_SEGMENT;
