@@ -53,20 +53,6 @@ fn remaining_lifetime(response: &WireResponse) -> Option<Duration> {
     Some(stated.saturating_sub(Duration::from_secs(age)))
 }
 
-/// Whether a redirect may lead elsewhere next time, however long its target stays fresh.
-pub(super) fn has_redirect_without_lifetime(
-    site: SiteRules<'_>,
-    path: &str,
-    ending: &UpstreamOutcome,
-) -> bool {
-    let ttl = site.ttl(path);
-    ["default_s", "forced_s"].iter().all(|key| read_seconds(&ttl[key]).is_none())
-        && ending
-            .redirects
-            .iter()
-            .any(|it| matches!(it.status, 302 | 303 | 307) && stated_lifetime(it).is_none())
-}
-
 /// Whether a URL names its content by a SHA-256.
 pub(super) fn ends_in_digest(path: &str) -> bool {
     path.bytes().rev().take_while(u8::is_ascii_hexdigit).count() == 64

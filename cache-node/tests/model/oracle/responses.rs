@@ -7,10 +7,7 @@ use std::time::Duration;
 
 use super::RuleViolation;
 use super::failover::{causes_failover, is_fault_of_broken_origin};
-use super::lifetime::{
-    FOREVER, ReuseLimits, ends_in_digest, find_reuse_limits, has_redirect_without_lifetime,
-    is_same_variant,
-};
+use super::lifetime::{FOREVER, ReuseLimits, ends_in_digest, find_reuse_limits, is_same_variant};
 use super::limits::is_refused_by_limit;
 use super::pins::serves_pins_to_guests;
 use super::reference::{
@@ -370,9 +367,7 @@ impl ResponseCase<'_> {
     ) -> bool {
         // With `unreachable = "allow"`, a permission also stands in for the probe that content
         // without a lifetime needs.
-        let has_no_lifetime = limits.fresh.is_zero()
-            || has_redirect_without_lifetime(self.site, self.request.path(), ending);
-        let allowed = self.site.allows_during_outage() && has_no_lifetime;
+        let allowed = self.site.allows_during_outage() && limits.fresh.is_zero();
         let if_error = if allowed { FOREVER } else { limits.if_error };
         let if_error = if self.had_outage() { if_error } else { Duration::ZERO };
         let stale = limits.while_revalidating.max(if_error);

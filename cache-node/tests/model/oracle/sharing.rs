@@ -7,7 +7,7 @@ use super::RuleViolation;
 use super::lifetime::find_reuse_limits;
 use super::own_urls::is_passed_for_own_url;
 use super::reference::{find_requested_resource, forward_request, list_outcomes};
-use super::site::{SiteRules, read_seconds};
+use super::site::SiteRules;
 use crate::catalogue::PARTS_FROM_BYTES;
 use crate::content::Edition;
 use crate::history::{ClientExchange, HostExchange, RunHistory};
@@ -253,23 +253,6 @@ pub(super) fn check_single_transfer(history: &RunHistory) -> Vec<RuleViolation> 
     violations
 }
 
-/// Whether the client's node has so far relied on another node's public record, whose `ttl.min_s` is
-/// shorter than the scenario. The node then needs the one request that the record had put off.
-fn needs_first_permission(history: &RunHistory, client: &ClientExchange) -> bool {
-    let site = SiteRules(&history.site);
-    let events = &history.events;
-    let path = client.request.path();
-    let is_short = read_seconds(&site.ttl(path)["min_s"]).is_some_and(|min| min < LONG_LIFETIME);
-    let has_asked = |earlier: &ClientExchange| {
-        let mut during =
-            events.hosts.iter().filter(|it| (earlier.sent..=earlier.done).contains(&it.at));
-        earlier.done < client.sent
-            && (earlier.visit.user, earlier.visit.node) == (client.visit.user, client.visit.node)
-            && during.any(|it| it.request.path() == path && (200..400).contains(&it.status))
-    };
-    site.keeps_public(path) && is_short && !events.clients.iter().any(has_asked)
-}
-
 /// A client that repeats its request at the same node causes no origin request, even if a harmless
 /// header differs.
 pub(super) fn check_remembered_permissions(history: &RunHistory) -> Vec<RuleViolation> {
@@ -286,8 +269,7 @@ pub(super) fn check_remembered_permissions(history: &RunHistory) -> Vec<RuleViol
         let now = &second.client.visit;
         let repeats = (before.user, before.node) == (now.user, now.node)
             && before.extras.iter().chain(&now.extras).all(is_harmless)
-            && second.client.request.is_plain()
-            && !needs_first_permission(history, second.client);
+            && second.client.request.is_plain();
         let during = second.client.sent..=second.client.done;
         // A range request of another client may have started a fetch in the background.
         let is_own = |seen: &HostExchange| {
