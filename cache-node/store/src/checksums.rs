@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use shoal_proto::ChunkHash;
 use twox_hash::XxHash3_64;
 
-/// Most checksums. They take 2 MiB, and cover at least 64 GiB of whole chunks.
+/// Most checksums. They take 2 MiB, and cover up to 64 GiB in chunks of 256 KiB.
 const CHECKSUMS_MAX: usize = 256 * 1024;
 
 /// The checksums of recently verified chunks. A newer one replaces the one in its slot.
