@@ -445,6 +445,9 @@ fn a_purge_reaches_every_part() {
         assert_range(site, node, 5 * MIB..7 * MIB, right);
     }
     assert_eq!(origin.sent(), 2 * MIB);
+    until("the outline and both parts are stored", DEADLINE, || {
+        (cluster.metric("node-1", "shoal_store_objects") == 3.0).then_some(())
+    });
     // A successful unsafe request invalidates the object.
     let reply = site.edge(0).request("DELETE", "/o", &[("content-length", "0")]).unwrap();
     assert_eq!(reply.head.status, 200);

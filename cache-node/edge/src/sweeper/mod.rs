@@ -72,26 +72,36 @@ impl PurgeSweeper {
                 self.remove_purged(batch.to_vec()).await;
             }
             for key in keys {
-                self.remove_compressed_copies(key).await;
+                // After an error, the next sweep removes the copies.
+                self.remove_derived(key, Coding::ALL.map(|coding| copy_key(&key, coding))).await;
             }
             removed_upto = position;
         }
     }
 
-    /// Judges the copies by their original's key, since the fence that covers them may arrive later.
-    async fn remove_compressed_copies(&self, original: ObjectKey) {
-        for key in Coding::ALL.map(|coding| copy_key(&original, coding)) {
-            if self.store.locate(&key).is_none() {
-                continue;
-            }
+    /// Removes the compressed copies or parts of a purged object, and returns their number. They are judged
+    /// by the original's key, since the fence for their own label may arrive later. Pinned ones wait
+    /// for the sweep.
+    async fn remove_derived(
+        &self,
+        original: ObjectKey,
+        keys: impl IntoIterator<Item = ObjectKey>,
+    ) -> Option<u64> {
+        let keys: Vec<_> =
+            keys.into_iter().filter(|key| self.store.locate(key).is_some()).collect();
+        let mut removed = 0;
+        for batch in keys.chunks(BATCH_KEYS) {
             let directory = Arc::clone(&self.directory);
-            let is_purged = move |head: &ObjectHead| {
+            let store = Arc::clone(&self.store);
+            let select = move |head: &ObjectHead| {
                 let subject = FenceSubject { key: &original, ..FenceSubject::from(head) };
-                directory.fences(|fences| fences.should_remove(&subject))
+                (directory.fences(|fences| fences.should_remove(&subject))
+                    || directory.is_purged(head))
+                    && !is_protected(&store, head)
             };
-            // After an error, the next sweep removes the copy.
-            let _ = self.store.remove_unprotected(key, is_purged).await;
+            removed += self.store.remove_where(batch.to_vec(), select).await.ok()?;
         }
+        Some(removed)
     }
 
     async fn keep_sweeping(&self) {
@@ -205,13 +215,9 @@ impl PurgeSweeper {
     pub async fn remove_purged(&self, keys: Vec<ObjectKey>) -> Option<u64> {
         let (mut removed, outlines) = self.remove_batch(keys).await?;
         for (whole, first) in outlines {
-            let part_keys: Vec<_> = parts::covering(&(0..first.total))
-                .map(|number| ObjectPart { number, ..first.clone() }.key(&self.secret, &whole))
-                .filter(|key| self.store.locate(key).is_some())
-                .collect();
-            for batch in part_keys.chunks(BATCH_KEYS) {
-                removed += self.remove_batch(batch.to_vec()).await?.0;
-            }
+            let part_keys = parts::covering(&(0..first.total))
+                .map(|number| ObjectPart { number, ..first.clone() }.key(&self.secret, &whole));
+            removed += self.remove_derived(whole, part_keys).await?;
         }
         Some(removed)
     }
@@ -249,10 +255,14 @@ fn should_remove(directory: &Directory, store: &Store, head: &ObjectHead) -> boo
     {
         return false;
     }
-    if !store.locate(&head.key).is_some_and(|it| store.is_protected(&head.key, it)) {
+    if !is_protected(store, head) {
         return true;
     }
     directory.note_purged(head);
     // A soft purge spares pinned objects: they cannot change, or serve only as a fallback.
     directory.is_pin_purged(head)
+}
+
+fn is_protected(store: &Store, head: &ObjectHead) -> bool {
+    store.locate(&head.key).is_some_and(|it| store.is_protected(&head.key, it))
 }
