@@ -128,3 +128,10 @@ async fn invalid_flags_and_missing_shoal_are_reported() {
     assert_eq!(output.code, 1, "{output:?}");
     assert!(output.err.contains("--shoal FILE"), "{}", output.err);
 }
+
+#[tokio::test]
+async fn objects_that_do_not_fit_on_the_disk_are_refused() {
+    let output = loadtest("swarm --nodes 100 --size 16GiB --rounds 100").await;
+    assert_eq!(output.code, 1, "{output:?}");
+    assert!(output.err.contains("lower --size"), "{}", output.err);
+}

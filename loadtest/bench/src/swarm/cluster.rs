@@ -14,7 +14,7 @@ use shoal_load::cluster::metrics::{PEER_BYTES_IN, read_counter};
 use shoal_load::cluster::setup::{self, UpOptions, UpOutputMember};
 use shoal_load::process::usage::{self, ResourceUsage};
 use shoal_load::process::{ManagedProcess, find_shoal};
-use shoal_load::units::ms;
+use shoal_load::units::{ms, show_bytes};
 use shoal_origin::origin::stats::{OriginCounters, StatsDocument};
 
 use super::{netns, results::NodeTotals};
@@ -23,6 +23,10 @@ use crate::swarm::SwarmScenario;
 /// How long a member may take to see all others, allowing for a cold start on few CPUs.
 const READY_DEADLINE: Duration = Duration::from_secs(180);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// What a node needs on disk besides its objects.
+const STORE_OVERHEAD_BYTES: u64 = 32 << 20;
+/// The smallest budget with which a node's database gets its usual memory.
+const STORE_BUDGET_BYTES_MIN: u64 = 512 << 20;
 /// The metric that counts a node's fills from the origin.
 const FILLS: &str = "shoal_fills_total";
 
@@ -62,10 +66,35 @@ pub(super) fn create_lab(scenario: &SwarmScenario, super_nodes: u16) -> Result<N
     NetworkLab::new(hosts, scenario.zones, scenario.link_limit())
 }
 
+/// A budget that holds the objects of all rounds. The default depends on the free space, and nodes do not
+/// share an object that exceeds it.
+fn choose_store_budget(scenario: &SwarmScenario, folder: &Path) -> Result<u64> {
+    let content_bytes = scenario.size_bytes.saturating_mul(scenario.rounds.into());
+    // The clients compare with one more copy.
+    let copies = u64::from(scenario.nodes) + 1;
+    let needed_bytes = content_bytes.saturating_add(STORE_OVERHEAD_BYTES).saturating_mul(copies);
+    std::fs::create_dir_all(folder)
+        .with_context(|| format!("cannot create {}", folder.display()))?;
+    let disk = rustix::fs::statvfs(folder)
+        .with_context(|| format!("cannot read the free space of {}", folder.display()))?;
+    let free_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);
+    ensure!(
+        needed_bytes <= free_bytes,
+        "{} nodes need {} in {}, which has {} free; lower --size, --rounds or --nodes, or choose \
+         another --data-dir",
+        scenario.nodes,
+        show_bytes(needed_bytes),
+        folder.display(),
+        show_bytes(free_bytes)
+    );
+    Ok((2 * content_bytes).max(STORE_BUDGET_BYTES_MIN))
+}
+
 impl SwarmCluster {
     /// Creates the network, starts all processes, and waits until all members see one another.
     pub(super) async fn start(scenario: &SwarmScenario, folder: &Path) -> Result<Self> {
         let program = find_shoal(scenario.shoal.as_deref())?;
+        let budget_bytes = choose_store_budget(scenario, folder)?;
         let lab = create_lab(scenario, scenario.super_nodes)?;
         let origin = lab.host(ORIGIN)?;
         let up = UpOptions {
@@ -75,7 +104,7 @@ impl SwarmCluster {
             nodes: scenario.nodes,
             origin: Some(format!("http://{}:{ORIGIN_PORT}", origin.address)),
             insecure: scenario.insecure,
-            extra_args: Vec::new(),
+            extra_args: vec![format!("--store-budget={budget_bytes}")],
         };
         let facts = setup::prepare_cluster(&up).await?;
         let origin = hosts::start_origin(origin, folder, None)?;
