@@ -115,11 +115,12 @@ struct RateWindow {
     bytes: u64,
 }
 
-/// Rates are in bytes per tick. `single_rate` is that of one connection before the trial.
+/// Rates are in bytes per tick. `single_rate` is that of one connection before the trial, which
+/// succeeds if all connections together exceed `needed_rate`.
 #[derive(Clone, Copy)]
 enum SpeedPhase {
     Measuring,
-    Trial { id: u32, single_rate: u64, total_rate: u64, missing_bytes: u64 },
+    Trial { id: u32, single_rate: u64, needed_rate: u64, missing_bytes: u64 },
     Parallel { single_rate: u64 },
 }
 
@@ -353,11 +354,11 @@ impl SplitPlan {
         let RateWindow { ticks, bytes, .. } = self.window;
         match self.phase {
             SpeedPhase::Trial { id, .. } if self.is_pending(id) => {}
-            SpeedPhase::Trial { single_rate, total_rate, missing_bytes, .. } => {
+            SpeedPhase::Trial { single_rate, needed_rate, missing_bytes, .. } => {
                 let limit_ticks = self.window_ticks + self.window_ticks / 5;
                 // Only the total counts, since a new connection may take most of a full link.
                 let judged_ticks = if missing_bytes == 0 { ticks } else { limit_ticks };
-                if bytes > (total_rate + single_rate / 3) * judged_ticks {
+                if bytes > needed_rate * judged_ticks {
                     self.phase = SpeedPhase::Parallel { single_rate };
                 } else if ticks >= limit_ticks {
                     self.phase = SpeedPhase::Measuring;
@@ -428,7 +429,10 @@ impl SplitPlan {
             return Vec::new();
         }
         let requests = self.request_ranges(&[chunks.end - count as u32], chunks.end, false);
-        self.phase = SpeedPhase::Trial { id: self.last_id, single_rate, total_rate, missing_bytes };
+        // Uploads make the measured rate uneven, and a needless split leaves the followers' links idle.
+        let needed_rate = total_rate + single_rate * if is_link_busy { 2 } else { 1 } / 3;
+        self.phase =
+            SpeedPhase::Trial { id: self.last_id, single_rate, needed_rate, missing_bytes };
         self.window = RateWindow::default();
         requests
     }

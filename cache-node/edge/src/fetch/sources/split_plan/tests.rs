@@ -121,6 +121,26 @@ fn a_trial_that_only_displaces_the_first_connection_fails() {
 }
 
 #[test]
+fn followers_keep_their_order_unless_a_trial_nearly_doubles_the_speed() {
+    for (percent, is_split) in [(150, false), (190, true)] {
+        let mut plan = SplitPlan::new(0..10 * CHUNKS, CHUNK, RangeSupport::Usable);
+        plan.is_uploading = true;
+        let mut newest = FIRST_SEGMENT;
+        for _ in 0..3 * WINDOW_TICKS {
+            plan.count_bytes(
+                newest,
+                if newest == FIRST_SEGMENT { CHUNK } else { CHUNK * percent / 100 },
+            );
+            for request in plan.on_tick(&[], 100).requests {
+                plan.on_answer(request.id);
+                newest = request.id;
+            }
+        }
+        assert_eq!(newest > FIRST_SEGMENT + 1, is_split, "{percent}");
+    }
+}
+
+#[test]
 fn on_a_narrow_link_the_first_segments_go_first() {
     let fill = simulate(&SimulatedOrigin { link: 2, ..LIMITED });
     assert!(fill.ticks < SINGLE_TICKS * 3 / 4, "{}", fill.ticks);
