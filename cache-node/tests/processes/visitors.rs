@@ -221,3 +221,31 @@ fn a_site_that_hides_the_clients_address_gets_a_warning() {
         log.lines().any(is_warning).then_some(())
     });
 }
+
+#[test]
+fn a_date_confirms_no_page_between_a_user_and_a_guest() {
+    let cluster = share_cluster(2);
+    // Like Werkzeug, this origin ignores `If-None-Match` for a page without an entity-tag.
+    let origin = ScriptedOrigin::start(|request, out| {
+        let is_user = request.head.contains("sid=");
+        let has_tag = request.target == "/tagged" && !is_user;
+        let lines = format!(
+            "Content-Type: text/html\nCache-Control: max-age=1\n\
+             Last-Modified: Mon, 01 Jan 2024 00:00:00 GMT\n{}",
+            if has_tag { "ETag: \"guest\"" } else { "" }
+        );
+        let status = if request.head.contains("if-modified-since") { 304 } else { 200 };
+        answer(request, out, status, &lines, if is_user { b"user" } else { b"guest" })
+    });
+    let site = cluster.add_site(origin.url());
+    let user = (&[("cookie", "sid=1")][..], "user");
+    let guest = (&[][..], "guest");
+    let visits = [("/a", 0, user, guest), ("/b", 1, user, guest), ("/tagged", 0, guest, user)];
+    for (target, _, (headers, page), _) in visits {
+        assert_eq!(get_text(&site, 0, target, headers), page);
+    }
+    thread::sleep(Duration::from_millis(1_200));
+    for (target, node, _, (headers, page)) in visits {
+        assert_eq!(get_text(&site, node, target, headers), page, "{target}");
+    }
+}

@@ -4,12 +4,55 @@
 //! The client may have its own copy, identified by `If-None-Match` or `If-Modified-Since`. The
 //! request is sent with these conditions unchanged. The stored response's validator is added only
 //! if a `304` can then still be attributed to the stored response or to the client's copy.
+//!
+//! An application may give each user another document under the same `Last-Modified`. A document's date
+//! therefore validates it only if neither the first request nor this one has credentials.
 
+use bytes::Bytes;
 use http::header::{ETAG, HeaderValue, IF_MODIFIED_SINCE, IF_NONE_MATCH};
 use http::{HeaderMap, HeaderName};
-use shoal_proto::ObjectHead;
+use shoal_proto::{Header, ObjectHead};
 
+use super::audience::ClientCredentials;
 use super::conditional::{self, any_tag, only_tag, stored_tag};
+use crate::message::hop::{self, HeaderLookup, VARIANT_HEADER};
+
+/// The line of [`VARIANT_HEADER`] that marks a dated document which was fetched with credentials.
+const USER_MARK: &[u8] = b"user";
+
+/// Whether the response is HTML, JSON or XML, including types such as `application/hal+json`.
+fn is_document(head: &impl HeaderLookup) -> bool {
+    let kind = head.value("content-type").unwrap_or_default().to_ascii_lowercase();
+    let kind = kind.split(|byte| *byte == b';').next().unwrap_or_default().trim_ascii();
+    ["html", "json", "xml"].iter().any(|format| kind.ends_with(format.as_bytes()))
+}
+
+/// Whether clients without these credentials may get other content with the same date.
+fn has_ambiguous_date(headers: &Vec<Header>, credentials: &ClientCredentials) -> bool {
+    !credentials.is_empty()
+        && headers.value("last-modified").is_some()
+        && is_document(headers)
+        && !credentials.outside_vary(&hop::from_stored(headers)).is_empty()
+}
+
+/// Records in the headers to store that their date must not validate them, if that is so.
+pub fn mark_ambiguous_date(headers: &mut Vec<Header>, credentials: &ClientCredentials) {
+    if has_ambiguous_date(headers, credentials) {
+        headers
+            .push(Header { name: VARIANT_HEADER.to_owned(), value: Bytes::from_static(USER_MARK) });
+    }
+}
+
+/// The conditions under which a `304` proves that a client with these credentials gets `stored`.
+pub fn select_validators(stored: &ObjectHead, credentials: &ClientCredentials) -> HeaderMap {
+    let mut validators = conditional::validators(stored);
+    let is_marked =
+        stored.headers.iter().any(|it| it.name == VARIANT_HEADER && it.value == USER_MARK);
+    if is_marked || has_ambiguous_date(&stored.headers, credentials) {
+        validators.remove(IF_MODIFIED_SINCE);
+    }
+    validators
+}
 
 /// Which copies a request's conditions cover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,10 +86,14 @@ pub struct Validation {
 
 impl Validation {
     /// Creates the conditions from the client's, adding the validator of `stored` if possible.
-    pub fn new(client: &HeaderMap, stored: Option<&ObjectHead>) -> Self {
+    pub fn new(
+        client: &HeaderMap,
+        credentials: &ClientCredentials,
+        stored: Option<&ObjectHead>,
+    ) -> Self {
         let mut headers = client.clone();
         let about = stored.map_or(ValidatedCopies::Client, |stored| {
-            add_stored_validator(&mut headers, client, stored)
+            add_stored_validator(&mut headers, client, credentials, stored)
         });
         Self { headers, validated: about }
     }
@@ -71,13 +118,14 @@ impl Validation {
 fn add_stored_validator(
     headers: &mut HeaderMap,
     client: &HeaderMap,
+    credentials: &ClientCredentials,
     stored: &ObjectHead,
 ) -> ValidatedCopies {
     // The origin evaluates `If-Match` first, so its `304` also confirms that condition.
     if conditional::preconditions(client, stored) == conditional::Preconditions::Failed {
         return ValidatedCopies::Client;
     }
-    let stored_validators = conditional::validators(stored);
+    let stored_validators = select_validators(stored, credentials);
     let tag = stored_validators.get(IF_NONE_MATCH);
     let since = stored_validators.get(IF_MODIFIED_SINCE);
     match (client.get(IF_NONE_MATCH), client.get(IF_MODIFIED_SINCE)) {
@@ -165,11 +213,24 @@ mod tests {
             ),
             (vec![("if-match", "\"c\"")], vec![("if-match", "\"c\"")], ValidatedCopies::Client),
         ] {
-            let found = Validation::new(&headers(&client), Some(&both));
+            let found =
+                Validation::new(&headers(&client), &ClientCredentials::default(), Some(&both));
             assert_eq!((found.headers, found.validated), (headers(&sent), about), "{client:?}");
         }
         let ranged = headers(&[("range", "bytes=1-2"), ("if-range", "\"c\"")]);
-        assert_eq!(Validation::new(&ranged, None).headers, ranged);
+        assert_eq!(Validation::new(&ranged, &ClientCredentials::default(), None).headers, ranged);
+    }
+
+    #[test]
+    fn documents_include_types_with_a_suffix() {
+        for (kind, expected) in [
+            ("Text/HTML; charset=utf-8", true),
+            ("application/vnd.api+json", true),
+            ("application/xhtml+xml", true),
+            ("application/zip; name=json", false),
+        ] {
+            assert_eq!(is_document(&headers(&[("content-type", kind)])), expected, "{kind}");
+        }
     }
 
     #[test]
@@ -177,7 +238,8 @@ mod tests {
         let known = stored(&[("etag", "W/\"s\"")]);
         let confirmed_copy = |client: &[(&'static str, &str)],
                               response: &[(&'static str, &str)]| {
-            Validation::new(&headers(client), Some(&known)).confirms(&known, &headers(response))
+            Validation::new(&headers(client), &ClientCredentials::default(), Some(&known))
+                .confirms(&known, &headers(response))
         };
         let own = [("if-none-match", "\"c\"")];
         assert_eq!(confirmed_copy(&own, &[("etag", "\"s\"")]), ConfirmedCopy::Stored);

@@ -105,8 +105,8 @@ const ADDED_HEADERS: usize = 6;
 /// The stored header of an object in parts, with the length of the whole body. Only sent to peers.
 pub const PARTS_HEADER: &str = "shoal-parts";
 
-/// The stored header with the marks of the requests that select a variant, and with the stamp of the
-/// site's settings. Only sent to peers.
+/// The stored header with the marks of the requests that select a variant, the mark of an ambiguous date,
+/// and the stamp of the site's settings. Only sent to peers.
 pub const VARIANT_HEADER: &str = "shoal-selected";
 
 /// The stored form of a header with tags: that header's name, a space, and the tags. Only sent to
@@ -340,7 +340,7 @@ pub(crate) fn join_header(headers: &HeaderMap, name: &HeaderName) -> Option<Vec<
 }
 
 /// Joins the lines of each header. `Set-Cookie` lines cannot be joined.
-fn join_lines(headers: &mut HeaderMap) {
+pub(crate) fn join_lines(headers: &mut HeaderMap) {
     if headers.len() == headers.keys_len() {
         return;
     }

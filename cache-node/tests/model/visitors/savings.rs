@@ -26,6 +26,10 @@ const OWN_PAGE: StoryRule = StoryRule::certain(
     "private pages with a guest's date",
     "a date confirms a guest's page for a user",
 );
+const GUEST_PAGE: StoryRule = StoryRule::certain(
+    "requests after a user's dated page",
+    "a date confirms a user's page for others",
+);
 const ONLY_CACHED: StoryRule =
     StoryRule::certain("requests with only-if-cached", "only-if-cached waits for the origin");
 
@@ -103,8 +107,16 @@ impl KnownCopy<'_> {
         let must_bridge = is_within(terms.if_error) && own.is_some_and(|it| it.page.is_failure());
         checks.require(BRIDGED, call, must_bridge.then_some(is_reused));
         // Unlike an entity-tag, a date may be the same for the pages of all users.
-        let is_ambiguous = fetch.page.validator == "last-modified"
-            && own.is_some_and(|it| may_have_login(&it.request));
+        let is_dated = fetch.page.validator == "last-modified";
+        let is_ambiguous =
+            is_dated && own.into_iter().chain([fetch]).any(|it| may_have_login(&it.request));
+        let mut earlier =
+            log.fetches.iter().filter(|it| it.at < call.done && !it.is_caused_by(call));
+        let is_user_page = is_dated
+            && call.request.is_plain()
+            && earlier.all(|it| has_login(&it.request) && it.page.vary.is_empty());
+        let is_plain = own.map(|it| it.request.is_plain());
+        checks.require(GUEST_PAGE, call, if is_user_page { is_plain } else { None });
         let may_be_own_page =
             is_ambiguous && call.request.is_plain() && !may_have_login(&fetch.request);
         let private = own.filter(|it| it.page.is_private_for_logins && has_login(&it.request));

@@ -350,6 +350,11 @@ fn write_user_and_guest(writer: &mut StoryWriter<'_>) {
     let login = draw_page_with_login(writer);
     writer.add(|writer| writer.draw_user(1, login));
     writer.add(StoryWriter::draw_guest);
+    if writer.page.validator == "last-modified" && writer.page.lifetime_s.is_some() {
+        writer.page.age_s = Some(LONG_S - 1);
+        writer.steps.push(StoryStep::Wait);
+        writer.add(StoryWriter::draw_guest);
+    }
 }
 
 /// Several users and guests request the same URL.

@@ -9,24 +9,17 @@ use http::{HeaderMap, StatusCode};
 use shoal_http::caching::audience::{
     Audience, ClientCredentials, decide_audience, has_site_lifetime,
 };
-use shoal_http::caching::conditional::validators;
 use shoal_http::caching::fill_note::UserTag;
 use shoal_http::caching::freshness::ExchangeTimes;
 use shoal_http::caching::storable::ResponseFacts;
+use shoal_http::caching::validation::select_validators;
 use shoal_http::config::credentials::LoginFacts;
-use shoal_http::message::hop::{self, HeaderLookup};
+use shoal_http::message::hop;
 use shoal_proto::ObjectHead;
 
 use super::sharing_history::UserHash;
 use super::types::{FetchRequest, OriginResponse};
 use crate::fetch::FetcherState;
-
-/// Whether the response is HTML, JSON or XML, including types such as `application/hal+json`.
-fn is_document(head: &impl HeaderLookup) -> bool {
-    let kind = head.value("content-type").unwrap_or_default().to_ascii_lowercase();
-    let kind = kind.split(|byte| *byte == b';').next().unwrap_or_default().trim_ascii();
-    ["html", "json", "xml"].iter().any(|format| kind.ends_with(format.as_bytes()))
-}
 
 impl FetcherState {
     /// A hash that is the same for the requests that wait for each other's response without a limit; 0
@@ -120,17 +113,9 @@ impl FetchRequest {
         credentials.outside_vary(&headers)
     }
 
-    /// Whether a `304` would prove that the client gets the `stored` response. An application may give
-    /// each user another document under the same `Last-Modified`.
-    pub(crate) fn can_validate(&self, stored: &ObjectHead) -> bool {
-        stored.header("etag").is_some()
-            || !is_document(stored)
-            || self.credentials().outside_vary(&hop::from_stored(&stored.headers)).is_empty()
-    }
-
     /// The conditions with which this request validates a stored response.
     pub(crate) fn list_validators(&self, stored: &ObjectHead) -> HeaderMap {
-        if self.can_validate(stored) { validators(stored) } else { HeaderMap::new() }
+        select_validators(stored, &self.credentials())
     }
 
     /// The same request without these credentials.
@@ -160,24 +145,4 @@ impl FetchRequest {
 
 fn read_head(head: &ObjectHead) -> (StatusCode, HeaderMap) {
     (StatusCode::from_u16(head.status).unwrap_or_default(), hop::from_stored(&head.headers))
-}
-
-#[cfg(test)]
-mod tests {
-    use http::header::CONTENT_TYPE;
-
-    use super::*;
-
-    #[test]
-    fn documents_include_types_with_a_suffix() {
-        for (kind, expected) in [
-            ("Text/HTML; charset=utf-8", true),
-            ("application/vnd.api+json", true),
-            ("application/xhtml+xml", true),
-            ("application/zip; name=json", false),
-        ] {
-            let head = HeaderMap::from_iter([(CONTENT_TYPE, kind.parse().unwrap())]);
-            assert_eq!(is_document(&head), expected, "{kind}");
-        }
-    }
 }

@@ -48,10 +48,8 @@ impl Fetcher {
             return on_heap(|| self.pass_request(request)).await.map(LookupResult::Origin);
         }
         let head = known.as_ref().map(|known| parts::whole(known.head()));
-        let validation = Validation::new(
-            &request.conditions,
-            head.as_ref().filter(|it| request.can_validate(it)),
-        );
+        let validation =
+            Validation::new(&request.conditions, &request.credentials(), head.as_ref());
         let headers = validation.headers.clone();
         let classified = match request.take_probe_response() {
             Some(answer) => answer,
