@@ -11,14 +11,17 @@
 //!
 //! Invariants: a record is based on the origin's response to a request without credentials, for its
 //! URL or its scope. It stands in for the origin's permission for `ttl.min_s`, and for
-//! `ttl.stale_if_error_s` when the origin fails.
+//! `ttl.stale_if_error_s` when the origin fails. At a site with `ttl.min_s`, it also counts as a guest's
+//! remembered permission, until it is withdrawn.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::stream;
+use http::header::ORIGIN;
 use http::{HeaderMap, Method, StatusCode};
 use shoal_http::caching::serve;
+use shoal_http::rights::PermissionBasis;
 use shoal_http::rights::public::{PublicRecord, fresh_period_ms, outage_period_ms, record_key};
 use shoal_http::site::Site;
 use shoal_http::upstream;
@@ -208,8 +211,8 @@ impl FetcherState {
 }
 
 impl Fetcher {
-    /// Serves the request from a record that is younger than `ttl.min_s`. Content with a digest
-    /// needs none, since its permissions are remembered.
+    /// Serves the request from a record that is younger than `ttl.min_s`. An older one may still
+    /// save the request its probe. Content with a digest needs none, since its permissions are remembered.
     pub(crate) async fn read_by_fresh_record(&self, request: &FetchRequest) -> Option<Fetched> {
         let period_ms = fresh_period_ms(&request.site);
         if period_ms == 0
@@ -219,6 +222,28 @@ impl Fetcher {
         {
             return None;
         }
-        self.read_record(request, &self.inner.find_public(request, period_ms).await?).await
+        let record =
+            self.inner.find_public(request, request.site.rights.remember_s * 1_000).await?;
+        if record.is_within(period_ms, clock::unix_ms()) {
+            return self.read_record(request, &record).await;
+        }
+        request.adopt_permission(&record);
+        None
+    }
+}
+
+impl FetchRequest {
+    /// Gives a guest the permission that the record's own node remembers, which suffices for content with
+    /// a lifetime. A record has no CORS headers, so a request with `Origin` needs its own.
+    fn adopt_permission(&self, record: &PublicRecord) {
+        if let Some(authorization) = &self.authorization
+            && authorization.grant().is_none()
+            && record.document().is_none()
+            && !self.is_from_node
+            && !self.headers.contains_key(ORIGIN)
+            && self.site.identity.is_anonymous(self.own_target(), &self.headers)
+        {
+            authorization.set_permission(Some(record.permission()), PermissionBasis::Remembered);
+        }
     }
 }

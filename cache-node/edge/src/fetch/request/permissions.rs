@@ -62,13 +62,12 @@ impl Permissions {
         period: Duration,
         now: Instant,
     ) -> Option<Arc<Permission>> {
-        let granted = self.granted.lock();
-        let valid = |key: &PermissionKey| granted.get(key).filter(|it| it.is_younger(period, now));
+        let valid = |key: &PermissionKey| self.get_entry(key, period, now);
         if let Some(latest) = valid(&claim.own) {
             let variant =
                 latest.permission.find_variant_key(claim, request).as_ref().and_then(valid);
             let variant = variant.filter(|it| it.variants_since == latest.variants_since);
-            return Some(Arc::clone(&variant.unwrap_or(latest).permission));
+            return Some(variant.unwrap_or(latest).permission);
         }
         let scope = claim.scope.as_ref()?;
         let is_reader = scope.readers.iter().any(|right| valid(right).is_some());
@@ -110,11 +109,16 @@ impl Permissions {
     }
 
     fn get(&self, key: &PermissionKey, period: Duration, now: Instant) -> Option<Arc<Permission>> {
-        let granted = self.granted.lock();
-        granted
-            .get(key)
-            .filter(|it| it.is_younger(period, now))
-            .map(|it| Arc::clone(&it.permission))
+        self.get_entry(key, period, now).map(|it| it.permission)
+    }
+
+    fn get_entry(
+        &self,
+        key: &PermissionKey,
+        period: Duration,
+        now: Instant,
+    ) -> Option<PermissionEntry> {
+        self.granted.lock().get(key).filter(|it| it.is_younger(period, now)).cloned()
     }
 
     /// Remembers the permission from a request that was sent at `sent`. Permissions last for
