@@ -79,9 +79,18 @@ pub enum ContentSource {
     /// A redirect of the origin named the entity-tag for the requested URL, but the final response did
     /// not repeat it. That response may be anything, such as a login page.
     Linked,
-    /// A redirect led to the URL with this hash. Its entity-tag is valid for that URL alone: another
+    /// A redirect led to another URL. Its entity-tag is valid for that URL alone: another
     /// client may be led to another file with the same entity-tag.
-    Redirected([u8; 32]),
+    Redirected(RedirectTarget),
+}
+
+/// The URL that a redirect has led to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RedirectTarget {
+    /// The URL's hash.
+    pub place: [u8; 32],
+    /// See [`crate::rights::public::find_outage_limit_ms`].
+    pub outage_limit_ms: Option<u64>,
 }
 
 impl ContentSource {
@@ -100,7 +109,12 @@ impl ContentSource {
         let host = destination.other_host.as_ref().map(ToString::to_string).unwrap_or_default();
         add_part(&mut hasher, host.as_bytes());
         add_part(&mut hasher, site.identity.resource(&destination.target).as_bytes());
-        Self::Redirected(*hasher.finalize().as_bytes())
+        Self::Redirected(RedirectTarget { place: hasher.finalize().into(), outage_limit_ms: None })
+    }
+
+    /// The redirect's target, if that identifies the content.
+    pub fn target(self) -> Option<RedirectTarget> {
+        if let Self::Redirected(target) = self { Some(target) } else { None }
     }
 }
 
@@ -332,11 +346,9 @@ fn keep_revalidation(merged: &mut HeaderMap, response: &HeaderMap, rules: &Cachi
     }
     let targeted = rules.targeted.iter().filter(|name| merged.contains_key(*name));
     for name in targeted.cloned().chain([CACHE_CONTROL]).collect::<Vec<_>>() {
-        let stated = merged.get(&name).map(HeaderValue::as_bytes);
-        let all: Vec<&[u8]> = stated.into_iter().chain([&b"proxy-revalidate"[..]]).collect();
-        let line = all.join(&b", "[..]);
-        hop::set(merged, name, line);
+        merged.append(name, HeaderValue::from_static("proxy-revalidate"));
     }
+    hop::join_lines(merged);
 }
 
 /// The links to other pages of a listing in the final `response` from `destination`, if that is the

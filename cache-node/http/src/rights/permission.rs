@@ -8,7 +8,7 @@
 //! valid for one URL and each client may be led to its own file. A target with an unknown
 //! signature parameter is never shared.
 
-use http::header::IF_MATCH;
+use http::header::{IF_MATCH, VARY};
 use http::{HeaderMap, StatusCode};
 use shoal_proto::{Header, ObjectHead};
 
@@ -109,9 +109,7 @@ impl Permission {
     ) -> (Self, Vec<Header>) {
         let is_complete = response.0 != StatusCode::NOT_MODIFIED;
         let (headers, once) = headers::split(response.1, is_complete);
-        let mut vary = hop::to_stored(response.1);
-        vary.retain(|header| header.name == "vary");
-        vary.shrink_to_fit();
+        let vary = response.1.get_all(VARY).iter().map(|line| hop::stored((&VARY, line))).collect();
         (
             Self {
                 version: ContentVersion::from_response(response, sent),
@@ -291,7 +289,7 @@ impl ContentSource {
     ) -> Option<ContentLocator> {
         match self {
             _ if policy.digest.is_some() => None,
-            Self::Redirected(place) => Some(ContentLocator::Redirect(place)),
+            Self::Redirected(target) => Some(ContentLocator::Redirect(target.place)),
             Self::Requested | Self::Linked => {
                 policy.digest_group.as_ref().and(digest::linked(head)).map(ContentLocator::Digest)
             }

@@ -7,7 +7,9 @@ use crate::headers_tests::{headers, stored};
 use crate::message::digest::{DigestKind, UrlDigest};
 use crate::message::hop;
 use crate::rewrite::follow::ContentSource::{Linked, Redirected, Requested};
+use crate::rewrite::follow::RedirectTarget;
 
+const TARGET: RedirectTarget = RedirectTarget { place: [1; 32], outage_limit_ms: None };
 const TAG: &str = "etag: \"1\"";
 
 /// The permission from a response with a body of `length` bytes to `If-None-Match: "1"`.
@@ -30,7 +32,7 @@ fn access_requires_the_same_strong_etag() {
         (206, "etag: \"1\" | content-range: bytes 0-0/10", Some(1), Requested, true),
         (304, TAG, None, Requested, true),
         (304, "", None, Requested, true),
-        (200, TAG, None, Redirected([1; 32]), true),
+        (200, TAG, None, Redirected(TARGET), true),
         (200, TAG, Some(10), Linked, true),
         (200, TAG, None, Linked, false),
         (200, "etag: \"1\" | content-type: text/html", Some(10), Linked, false),
@@ -57,7 +59,7 @@ fn access_requires_the_same_strong_etag() {
         );
         assert_eq!(found, expected, "{status} {lines} {length:?} {source:?}");
     }
-    let bobs = permission(200, TAG, Some(10), Redirected([1; 32]));
+    let bobs = permission(200, TAG, Some(10), Redirected(TARGET));
     for place in [None, Some(ContentLocator::Redirect([2; 32]))] {
         assert_eq!(
             may_serve(&policy, &bobs, PermissionBasis::Current, &stored, place),
@@ -78,9 +80,9 @@ fn blob_access_requires_its_digest_or_length() {
         ["ab", "cd"].map(|hex| format!("docker-content-digest: sha256:{}", hex.repeat(32)));
     for (status, lines, length, source, is_served) in [
         (200, "", Some(10), Requested, true),
-        (200, "", Some(10), Redirected([1; 32]), true),
+        (200, "", Some(10), Redirected(TARGET), true),
         (200, &*right, None, Requested, true),
-        (200, &*right, None, Redirected([1; 32]), false),
+        (200, &*right, None, Redirected(TARGET), false),
         (200, &*right, Some(11), Requested, false),
         (200, &*wrong, Some(10), Requested, false),
         (200, "content-type: text/html", Some(10), Requested, false),
@@ -121,7 +123,7 @@ fn content_under_a_digest_needs_its_length_and_a_branch_needs_a_probe() {
         (
             &named,
             Some(10),
-            Redirected([1; 32]),
+            Redirected(TARGET),
             true,
             PermissionBasis::Current,
             AccessDecision::OtherBytes,

@@ -12,17 +12,18 @@ use http::header::{
 use http::{HeaderMap, Method, StatusCode};
 use serde::{Deserialize, Serialize};
 use shoal_proto::limits::INLINE_BODY_BYTES_MAX;
-use shoal_proto::{Header, ObjectHead, ObjectKey};
+use shoal_proto::{Freshness, Header, ObjectHead, ObjectKey};
 
 use super::{Permission, PermissionKey, headers};
 use crate::caching::audience::sets_personal_cookie;
 use crate::caching::directives::ResponseDirectives;
+use crate::caching::freshness::is_confirmed_per_use;
 use crate::caching::vary;
 use crate::config::access::OutagePolicy;
 use crate::hash::to_key;
 use crate::message::hop::{self, HeaderLookup};
 use crate::message::resume::ResponseHead;
-use crate::rewrite::follow::ContentSource;
+use crate::rewrite::follow::{ContentSource, RedirectTarget};
 use crate::site::Site;
 use crate::upstream::RequestPolicy;
 use crate::upstream::hub_api::{COMMIT_HEADER, convert_equivalent};
@@ -50,6 +51,18 @@ pub fn outage_period_ms(site: &Site) -> Option<u64> {
 /// For how long a record answers requests while the origin is up, in milliseconds.
 pub fn fresh_period_ms(site: &Site) -> u64 {
     site.ttl.min_s.unwrap_or(0).min(site.rights.remember_s) * 1_000
+}
+
+/// For how long a permission or record bridges an outage, if that is less than usual. A redirect without a
+/// lifetime leaves the `merged` response without one, but must not extend the use of its `target`.
+pub fn find_outage_limit_ms(site: &Site, target: &Freshness, merged: &Freshness) -> Option<u64> {
+    if !is_confirmed_per_use(merged) || is_confirmed_per_use(target) || target.lifetime_ms == 0 {
+        return None;
+    }
+    let stale_ms = if target.never_stale { 0 } else { target.stale_if_error_ms };
+    let limit_ms =
+        target.lifetime_ms.saturating_sub(target.initial_age_ms).saturating_add(stale_ms);
+    (limit_ms < outage_period_ms(site)?).then_some(limit_ms)
 }
 
 /// After how long a confirmed record is written again, in milliseconds.
@@ -92,6 +105,8 @@ pub struct PublicRecord {
     length: Option<u64>,
     is_linked: bool,
     place: Option<[u8; 32]>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    outage_limit_ms: Option<u64>,
     /// The body of a document that cannot be stored, because it has no strong entity-tag.
     document: Option<String>,
     /// The origin answered `404`, with `document` as its body.
@@ -130,9 +145,10 @@ impl PublicRecord {
         let mut headers: Vec<_> =
             shared.filter_map(|header| Some((header.name, text(&header.value)?))).collect();
         headers.sort_by(|one, other| one.0.cmp(&other.0));
-        let place = if let ContentSource::Redirected(place) = source { Some(place) } else { None };
+        let place = source.target().map(|it| it.place);
+        let outage_limit_ms = source.target().and_then(|it| it.outage_limit_ms);
         let is_linked = source == ContentSource::Linked;
-        Self { headers, length, is_linked, place, ..Self::default() }
+        Self { headers, length, is_linked, place, outage_limit_ms, ..Self::default() }
     }
 
     /// Describes a document together with its body; `None` if that is not text.
@@ -180,7 +196,10 @@ impl PublicRecord {
         };
         let headers: HeaderMap = self.headers.iter().filter_map(parse).collect();
         let source = match self.place {
-            Some(place) => ContentSource::Redirected(place),
+            Some(place) => ContentSource::Redirected(RedirectTarget {
+                place,
+                outage_limit_ms: self.outage_limit_ms,
+            }),
             None if self.is_linked => ContentSource::Linked,
             None => ContentSource::Requested,
         };
@@ -224,12 +243,19 @@ impl PublicRecord {
         now_ms.saturating_sub(self.at_ms) < period_ms
     }
 
+    /// Whether the host behind a redirect still allows the use of its content in an outage.
+    pub fn is_within_outage_limit(&self, now_ms: u64) -> bool {
+        self.outage_limit_ms.is_none_or(|limit_ms| self.is_within(limit_ms, now_ms))
+    }
+
     /// Whether this record must be written although the cluster already has the record `known`.
     pub fn replaces(&self, known: &Self, renewal_ms: u64) -> bool {
         // The body of an error may contain a request id.
         let is_same = (self.is_missing && known.is_missing)
             || *known == Self { at_ms: known.at_ms, ..self.clone() };
-        self.at_ms > known.at_ms && !(is_same && known.is_within(renewal_ms, self.at_ms))
+        let is_recent =
+            known.is_within(renewal_ms, self.at_ms) && known.is_within_outage_limit(self.at_ms);
+        self.at_ms > known.at_ms && !(is_same && is_recent)
     }
 
     /// The record as it is stored; `None` if it is too long.
@@ -249,7 +275,8 @@ mod tests {
     use crate::headers_tests::headers;
 
     fn record(lines: &str, at_ms: u64) -> PublicRecord {
-        let source = ContentSource::Redirected([7; 32]);
+        let source =
+            ContentSource::Redirected(RedirectTarget { place: [7; 32], outage_limit_ms: None });
         PublicRecord { at_ms, ..PublicRecord::new(&headers(lines), Some(3), source) }
     }
 

@@ -201,7 +201,8 @@ impl Fetcher {
         let read = async |request: &FetchRequest| {
             if fallback == Fallback::PublicRecord {
                 let record =
-                    self.inner.find_public(request, outage_period_ms(&request.site)?).await?;
+                    self.inner.find_public(request, outage_period_ms(&request.site)?).await;
+                let record = record.filter(|it| it.is_within_outage_limit(clock::unix_ms()))?;
                 return self.read_record(request, &record).await;
             }
             if let Some(document) = self.inner.find_earlier_document(request) {
@@ -209,7 +210,7 @@ impl Fetcher {
                 on_heap(|| self.read_pinned_by_route(request)).await?;
                 return self.read_record(request, &document).await;
             }
-            let permission = self.inner.find_earlier_permission(request)?;
+            let permission = self.inner.find_permission_for_outage(request)?;
             self.read_by_permission(request, permission, clock::unix_ms()).await
         };
         let mut plain = request.clone();

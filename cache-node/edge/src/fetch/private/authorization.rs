@@ -147,6 +147,20 @@ impl FetcherState {
         earlier.filter(|earlier| earlier.covers_any(&request.policy))
     }
 
+    /// Like [`Self::find_earlier_permission`], but for content that is not pinned, and so can expire.
+    pub(crate) fn find_permission_for_outage(
+        &self,
+        request: &FetchRequest,
+    ) -> Option<Arc<Permission>> {
+        let earlier = self.find_earlier_permission(request)?;
+        let Some(limit_ms) = earlier.source().target().and_then(|it| it.outage_limit_ms) else {
+            return Some(earlier);
+        };
+        let claim = self.find_earlier_claim(request)?;
+        let limit = Duration::from_millis(limit_ms).min(OUTAGE_PERIOD);
+        self.permissions.find_own(&claim, &request.policy, limit, clock::monotonic())
+    }
+
     /// The document that the client itself got before an outage, if the site accepts that.
     pub(crate) fn find_earlier_document(
         &self,
