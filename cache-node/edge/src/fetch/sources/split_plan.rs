@@ -115,12 +115,11 @@ struct RateWindow {
     bytes: u64,
 }
 
-/// Rates are in bytes per tick. `single_rate` is that of one connection before the trial, which
-/// succeeds if all connections together exceed `needed_rate`.
+/// Rates are in bytes per tick. `single_rate` is that of one connection before the trial.
 #[derive(Clone, Copy)]
 enum SpeedPhase {
     Measuring,
-    Trial { id: u32, single_rate: u64, needed_rate: u64, missing_bytes: u64 },
+    Trial { id: u32, single_rate: u64, total_rate: u64, missing_bytes: u64 },
     Parallel { single_rate: u64 },
 }
 
@@ -139,6 +138,7 @@ pub(super) struct SplitPlan {
     pending: Vec<(SplitRequest, bool)>,
     last_id: u32,
     phase: SpeedPhase,
+    won_trials: u64,
     window: RateWindow,
     window_ticks: u64,
     /// How many segments are read at a time, besides those for which readers wait.
@@ -161,6 +161,7 @@ impl SplitPlan {
             pending: Vec::new(),
             last_id: FIRST_SEGMENT,
             phase: SpeedPhase::Measuring,
+            won_trials: 0,
             window: RateWindow::default(),
             window_ticks: WINDOW_TICKS,
             width: WIDTH_MAX,
@@ -349,18 +350,32 @@ impl SplitPlan {
         actions
     }
 
+    /// Whether followers take chunks as fast as their link allows.
+    fn is_link_busy(&self) -> bool {
+        self.is_uploading || 3 * self.uploading_ticks > self.ticks
+    }
+
     /// Ends a trial, or adapts the width to what the link carries.
     fn judge_speed(&mut self) {
         let RateWindow { ticks, bytes, .. } = self.window;
         match self.phase {
             SpeedPhase::Trial { id, .. } if self.is_pending(id) => {}
-            SpeedPhase::Trial { single_rate, needed_rate, missing_bytes, .. } => {
+            SpeedPhase::Trial { single_rate, total_rate, missing_bytes, .. } => {
                 let limit_ticks = self.window_ticks + self.window_ticks / 5;
                 // Only the total counts, since a new connection may take most of a full link.
                 let judged_ticks = if missing_bytes == 0 { ticks } else { limit_ticks };
-                if bytes > needed_rate * judged_ticks {
-                    self.phase = SpeedPhase::Parallel { single_rate };
+                // Uploads make the rates uneven, and a needless split leaves the followers' links idle.
+                // With a busy link, the gain must therefore be twice as large, in two trials in a row.
+                let caution = if self.is_link_busy() { 2 } else { 1 };
+                if bytes > (total_rate + caution * single_rate / 3) * judged_ticks {
+                    self.won_trials += 1;
+                    self.phase = if self.won_trials >= caution {
+                        SpeedPhase::Parallel { single_rate }
+                    } else {
+                        SpeedPhase::Measuring
+                    };
                 } else if ticks >= limit_ticks {
+                    self.won_trials = 0;
                     self.phase = SpeedPhase::Measuring;
                     self.window_ticks *= 4;
                 } else {
@@ -414,8 +429,11 @@ impl SplitPlan {
         open: usize,
     ) -> Vec<SplitRequest> {
         let RateWindow { ticks, blocked_ticks, bytes } = self.window;
-        let is_link_busy = self.is_uploading || 3 * self.uploading_ticks > self.ticks;
-        let factor = if is_link_busy { UPLOADING_TRIAL_FACTOR } else { TRIAL_FACTOR };
+        let factor = if self.is_link_busy() && self.won_trials == 0 {
+            UPLOADING_TRIAL_FACTOR
+        } else {
+            TRIAL_FACTOR
+        };
         let is_affordable = left_ticks >= factor * ticks;
         if ticks != self.window_ticks || 2 * blocked_ticks >= ticks || !is_affordable {
             return Vec::new();
@@ -429,10 +447,7 @@ impl SplitPlan {
             return Vec::new();
         }
         let requests = self.request_ranges(&[chunks.end - count as u32], chunks.end, false);
-        // Uploads make the measured rate uneven, and a needless split leaves the followers' links idle.
-        let needed_rate = total_rate + single_rate * if is_link_busy { 2 } else { 1 } / 3;
-        self.phase =
-            SpeedPhase::Trial { id: self.last_id, single_rate, needed_rate, missing_bytes };
+        self.phase = SpeedPhase::Trial { id: self.last_id, single_rate, total_rate, missing_bytes };
         self.window = RateWindow::default();
         requests
     }

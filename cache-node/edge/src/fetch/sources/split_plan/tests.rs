@@ -121,22 +121,22 @@ fn a_trial_that_only_displaces_the_first_connection_fails() {
 }
 
 #[test]
-fn followers_keep_their_order_unless_a_trial_nearly_doubles_the_speed() {
-    for (percent, is_split) in [(150, false), (190, true)] {
+fn followers_keep_their_order_unless_two_trials_nearly_double_the_speed() {
+    for (gains_percent, is_split) in [([50, 50], false), ([100, 0], false), ([90, 90], true)] {
         let mut plan = SplitPlan::new(0..10 * CHUNKS, CHUNK, RangeSupport::Usable);
         plan.is_uploading = true;
-        let mut newest = FIRST_SEGMENT;
-        for _ in 0..3 * WINDOW_TICKS {
-            plan.count_bytes(
-                newest,
-                if newest == FIRST_SEGMENT { CHUNK } else { CHUNK * percent / 100 },
-            );
+        for _ in 0..5 * WINDOW_TICKS {
+            plan.count_bytes(FIRST_SEGMENT, CHUNK);
+            if let SpeedPhase::Trial { id, .. } = plan.phase {
+                plan.count_bytes(id, CHUNK * gains_percent[id as usize - 1] / 100);
+            } else if plan.last_id != FIRST_SEGMENT {
+                plan.finish_segment(plan.last_id);
+            }
             for request in plan.on_tick(&[], 100).requests {
                 plan.on_answer(request.id);
-                newest = request.id;
             }
         }
-        assert_eq!(newest > FIRST_SEGMENT + 1, is_split, "{percent}");
+        assert_eq!(plan.last_id > 2, is_split, "{gains_percent:?}");
     }
 }
 
