@@ -17,8 +17,9 @@ use super::audience::ClientCredentials;
 use super::conditional::{self, any_tag, only_tag, stored_tag};
 use crate::message::hop::{self, HeaderLookup, VARIANT_HEADER};
 
-/// The line of [`VARIANT_HEADER`] that marks a dated document which was fetched with credentials.
-const USER_MARK: &[u8] = b"user";
+/// The line of [`VARIANT_HEADER`] that marks a dated document which was fetched without credentials.
+/// Release 0.3 did not record who fetched a document, so any of its documents may be a user's.
+const GUEST_MARK: &[u8] = b"guest";
 
 /// Whether the response is HTML, JSON or XML, including types such as `application/hal+json`.
 fn is_document(head: &impl HeaderLookup) -> bool {
@@ -27,19 +28,19 @@ fn is_document(head: &impl HeaderLookup) -> bool {
     ["html", "json", "xml"].iter().any(|format| kind.ends_with(format.as_bytes()))
 }
 
-/// Whether clients without these credentials may get other content with the same date.
-fn has_ambiguous_date(headers: &Vec<Header>, credentials: &ClientCredentials) -> bool {
-    !credentials.is_empty()
-        && headers.value("last-modified").is_some()
-        && is_document(headers)
-        && !credentials.outside_vary(&hop::from_stored(headers)).is_empty()
+/// Whether the request has no credentials, except those that select the response by `Vary`.
+fn is_guest(response: &[Header], credentials: &ClientCredentials) -> bool {
+    credentials.is_empty() || credentials.outside_vary(&hop::from_stored(response)).is_empty()
 }
 
-/// Records in the headers to store that their date must not validate them, if that is so.
-pub fn mark_ambiguous_date(headers: &mut Vec<Header>, credentials: &ClientCredentials) {
-    if has_ambiguous_date(headers, credentials) {
-        headers
-            .push(Header { name: VARIANT_HEADER.to_owned(), value: Bytes::from_static(USER_MARK) });
+/// Records in the headers to store whether other guests may validate them by their date.
+pub fn mark_guest_document(headers: &mut Vec<Header>, credentials: &ClientCredentials) {
+    if headers.value("last-modified").is_some()
+        && is_document(headers)
+        && is_guest(headers, credentials)
+    {
+        let value = Bytes::from_static(GUEST_MARK);
+        headers.push(Header { name: VARIANT_HEADER.to_owned(), value });
     }
 }
 
@@ -47,8 +48,8 @@ pub fn mark_ambiguous_date(headers: &mut Vec<Header>, credentials: &ClientCreden
 pub fn select_validators(stored: &ObjectHead, credentials: &ClientCredentials) -> HeaderMap {
     let mut validators = conditional::validators(stored);
     let is_marked =
-        stored.headers.iter().any(|it| it.name == VARIANT_HEADER && it.value == USER_MARK);
-    if is_marked || has_ambiguous_date(&stored.headers, credentials) {
+        stored.headers.iter().any(|it| it.name == VARIANT_HEADER && it.value == GUEST_MARK);
+    if is_document(stored) && !(is_marked && is_guest(&stored.headers, credentials)) {
         validators.remove(IF_MODIFIED_SINCE);
     }
     validators
@@ -219,6 +220,15 @@ mod tests {
         }
         let ranged = headers(&[("range", "bytes=1-2"), ("if-range", "\"c\"")]);
         assert_eq!(Validation::new(&ranged, &ClientCredentials::default(), None).headers, ranged);
+    }
+
+    #[test]
+    fn a_document_of_an_unknown_client_is_not_validated_by_its_date() {
+        let guest = ClientCredentials::default();
+        let mut page = stored(&[("content-type", "text/html"), ("last-modified", THEN)]);
+        assert_eq!(select_validators(&page, &guest), headers(&[]));
+        mark_guest_document(&mut page.headers, &guest);
+        assert_eq!(select_validators(&page, &guest), headers(&[("if-modified-since", THEN)]));
     }
 
     #[test]

@@ -105,7 +105,7 @@ const ADDED_HEADERS: usize = 6;
 /// The stored header of an object in parts, with the length of the whole body. Only sent to peers.
 pub const PARTS_HEADER: &str = "shoal-parts";
 
-/// The stored header with the marks of the requests that select a variant, the mark of an ambiguous date,
+/// The stored header with the marks of the requests that select a variant, the mark of a guest's document,
 /// and the stamp of the site's settings. Only sent to peers.
 pub const VARIANT_HEADER: &str = "shoal-selected";
 

@@ -11,7 +11,7 @@ use shoal_http::caching::serve::{
     OriginFailure, is_accepted, is_ever_fresh, is_within_error_window, may_serve_stale_on_error,
     wants_origin,
 };
-use shoal_http::caching::validation::mark_ambiguous_date;
+use shoal_http::caching::validation::mark_guest_document;
 use shoal_http::caching::{parts, vary};
 use shoal_http::config::options::SetCookie;
 use shoal_http::keys::key::keys_of_all_versions;
@@ -213,7 +213,7 @@ impl FetcherState {
                 .retain(|it| rights::headers::is_stored(site, &it.name) && !is_variant(&it.name));
         }
         let mut headers = vary::marked(headers, &self.secret, &request.headers);
-        mark_ambiguous_date(&mut headers, &request.credentials());
+        mark_guest_document(&mut headers, &request.credentials());
         headers.push(site.stamp.to_header());
         headers
     }
