@@ -72,6 +72,7 @@ mod prefetch_jobs;
 mod privacy;
 mod private_content;
 mod proxying;
+mod public_records;
 mod publication;
 mod purges;
 mod quorum;

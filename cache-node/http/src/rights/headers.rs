@@ -103,6 +103,11 @@ pub(super) fn is_for_readers(header: &Header) -> bool {
     audience(&header.name) == HeaderAudience::Readers
 }
 
+/// Whether the response has headers that its client needs, and that other readers must not get.
+pub(super) fn has_identity_headers(response: &HeaderMap) -> bool {
+    response.keys().any(|name| audience(name.as_str()) == HeaderAudience::Identity)
+}
+
 /// The headers of a response with stored bytes. `own` come from the origin's response to the
 /// client's own request, which describes the content completely unless it was a `304`.
 pub(super) fn combine(

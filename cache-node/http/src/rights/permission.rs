@@ -40,6 +40,8 @@ pub struct Permission {
     vary: Vec<Header>,
     /// The response was not a `304`.
     is_complete: bool,
+    /// A purge after this position ends the permission. `None` for that of a record, which is purged itself.
+    pub fence_position: Option<u64>,
 }
 
 /// When the origin gave a permission.
@@ -117,6 +119,7 @@ impl Permission {
                 headers,
                 vary,
                 is_complete,
+                fence_position: None,
             },
             once,
         )

@@ -33,6 +33,8 @@ pub const RECORD_BYTES_MAX: usize = INLINE_BODY_BYTES_MAX as usize;
 /// With `rights.unreachable = "allow"`: how long a permission stays valid during an outage, in
 /// seconds.
 pub const EARLIER_PERMISSION_S: u64 = 24 * 3_600;
+/// How often a confirmed record is written again while it is valid.
+const RENEWALS_PER_PERIOD: u64 = 10;
 /// Longest time after which a confirmed record is written again, in milliseconds.
 const RENEWAL_MS_MAX: u64 = 3_600_000;
 
@@ -67,7 +69,7 @@ pub fn find_outage_limit_ms(site: &Site, target: &Freshness, merged: &Freshness)
 
 /// After how long a confirmed record is written again, in milliseconds.
 pub fn renewal_period_ms(site: &Site) -> u64 {
-    (outage_period_ms(site).unwrap_or(0) / 10).min(RENEWAL_MS_MAX)
+    (outage_period_ms(site).unwrap_or(0) / RENEWALS_PER_PERIOD).min(RENEWAL_MS_MAX)
 }
 
 /// The key of the record for a permission of anonymous clients.
@@ -101,6 +103,8 @@ pub struct PublicRecord {
     pub at_ms: u64,
     /// The record is valid only together with the record of its scope.
     pub needs_scope: bool,
+    /// The response had no headers that a record leaves out but a remembered permission keeps.
+    pub has_all_headers: bool,
     headers: Vec<(String, String)>,
     length: Option<u64>,
     is_linked: bool,
@@ -148,7 +152,16 @@ impl PublicRecord {
         let place = source.target().map(|it| it.place);
         let outage_limit_ms = source.target().and_then(|it| it.outage_limit_ms);
         let is_linked = source == ContentSource::Linked;
-        Self { headers, length, is_linked, place, outage_limit_ms, ..Self::default() }
+        let has_all_headers = !headers::has_identity_headers(response);
+        Self {
+            has_all_headers,
+            headers,
+            length,
+            is_linked,
+            place,
+            outage_limit_ms,
+            ..Self::default()
+        }
     }
 
     /// Describes a document together with its body; `None` if that is not text.
@@ -252,10 +265,15 @@ impl PublicRecord {
     pub fn replaces(&self, known: &Self, renewal_ms: u64) -> bool {
         // The body of an error may contain a request id.
         let is_same = (self.is_missing && known.is_missing)
-            || *known == Self { at_ms: known.at_ms, ..self.clone() };
-        let is_recent =
-            known.is_within(renewal_ms, self.at_ms) && known.is_within_outage_limit(self.at_ms);
-        self.at_ms > known.at_ms && !(is_same && is_recent)
+            || *known
+                == Self {
+                    at_ms: known.at_ms,
+                    has_all_headers: known.has_all_headers,
+                    ..self.clone()
+                };
+        let renewal_ms =
+            self.outage_limit_ms.map_or(renewal_ms, |it| renewal_ms.min(it / RENEWALS_PER_PERIOD));
+        self.at_ms > known.at_ms && !(is_same && known.is_within(renewal_ms, self.at_ms))
     }
 
     /// The record as it is stored; `None` if it is too long.
@@ -283,7 +301,7 @@ mod tests {
     #[test]
     fn a_record_keeps_only_what_describes_the_content() {
         let own = record("etag: \"1\" | set-cookie: a=1 | x-account: ann | link: </ann>", 5);
-        assert_eq!(own, record("etag: \"1\"", 5));
+        assert_eq!(own, PublicRecord { has_all_headers: false, ..record("etag: \"1\"", 5) });
         assert_eq!(PublicRecord::decode(&own.encode().unwrap()), Some(own));
         assert_eq!(record(&format!("etag: {}", "a".repeat(RECORD_BYTES_MAX)), 5).encode(), None);
     }
@@ -295,6 +313,9 @@ mod tests {
         assert!(record("etag: \"1\"", 110).replaces(&known, 10));
         assert!(record("etag: \"2\"", 101).replaces(&known, 10));
         assert!(!record("etag: \"2\"", 99).replaces(&known, 10), "an older response");
+        let brief =
+            |at_ms| PublicRecord { outage_limit_ms: Some(50), ..record("etag: \"1\"", at_ms) };
+        assert!(brief(105).replaces(&brief(100), 10));
     }
 
     #[test]

@@ -217,6 +217,9 @@ impl Fetcher {
             Err(error) => return Err(error),
         };
         let head = Arc::clone(&object.head);
+        if self.inner.is_permission_purged(&read, &head) {
+            return Ok(Err(Retry::Probe));
+        }
         Ok(match read.release(object) {
             Ok(object) => Ok(Fetched::Object(object)),
             Err(AccessDecision::Probe) => Err(Retry::Probe),

@@ -238,6 +238,7 @@ impl FetchRequest {
     fn adopt_permission(&self, record: &PublicRecord) {
         if let Some(authorization) = &self.authorization
             && authorization.grant().is_none()
+            && record.has_all_headers
             && record.document().is_none()
             && !self.is_from_node
             && !self.headers.contains_key(ORIGIN)

@@ -13,6 +13,7 @@ use shoal_http::rights::{
 };
 use shoal_http::upstream::throttling::is_anonymous_read;
 use shoal_proto::{Header, ObjectHead};
+use shoal_tier::fences::FenceSubject;
 use tokio::sync::Notify;
 
 use super::classified::ClassifiedResponse;
@@ -112,8 +113,9 @@ impl FetcherState {
         sent: Instant,
         response: &OriginResponse,
     ) -> Arc<Permission> {
-        let (permission, once) =
+        let (mut permission, once) =
             Permission::from_response(response.head(), response.source, conditions);
+        permission.fence_position = Some(self.directory.fence_position());
         let permission = Arc::new(permission);
         let Some(authorization) = &request.authorization else { return permission };
         let mut grant = authorization.grant.lock();
@@ -148,6 +150,17 @@ impl FetcherState {
             });
         }
         permission
+    }
+
+    /// Whether the object's URL was purged after the request's permission was given. It may have become
+    /// private, and another client may have fetched the same bytes again.
+    pub(crate) fn is_permission_purged(&self, request: &FetchRequest, head: &ObjectHead) -> bool {
+        let earlier = request.grant().filter(|grant| grant.basis != PermissionBasis::Current);
+        earlier.and_then(|grant| grant.permission.fence_position).is_some_and(|fence_position| {
+            let subject = FenceSubject { fence_position, ..FenceSubject::from(head) };
+            fence_position < head.fence_position
+                && self.directory.fences(|fences| fences.should_remove(&subject))
+        })
     }
 
     /// Applies the origin's response to any request with the client's own credentials: content

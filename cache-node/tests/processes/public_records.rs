@@ -1,0 +1,85 @@
+//! Tests what guests get under earlier permissions, at a site with `access = "origin"`.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU16, Ordering};
+use std::thread::sleep;
+use std::time::Duration;
+
+use serde_json::json;
+
+use crate::common::{ScriptedOrigin, Site, answer, share_cluster};
+
+const USER: &[(&str, &str)] = &[("authorization", "Bearer alice")];
+
+/// Returns an origin, and the status that it gives to guests. Users get 200, unless that is 503.
+fn start_origin() -> (ScriptedOrigin, Arc<AtomicU16>) {
+    let guest_status = Arc::new(AtomicU16::new(200));
+    let current = Arc::clone(&guest_status);
+    let origin = ScriptedOrigin::start(move |request, out| {
+        let status = current.load(Ordering::Relaxed);
+        if status == 503 || (status != 200 && !request.head.contains("bearer")) {
+            return answer(request, out, status, "", b"");
+        }
+        let lines = match request.target.as_str() {
+            "/moved" => return answer(request, out, 307, "Location: /brief", b""),
+            "/brief" => "Cache-Control: max-age=1",
+            "/named" => "Cache-Control: max-age=600\nContent-Disposition: attachment",
+            _ => "Cache-Control: max-age=600",
+        };
+        answer(request, out, 200, &format!("ETag: \"1\"\n{lines}"), b"content")
+    });
+    (origin, guest_status)
+}
+
+fn get_status(site: &Site, target: &str, headers: &[(&str, &str)]) -> u16 {
+    site.edge(0).request("GET", target, headers).unwrap().head.status
+}
+
+#[test]
+fn a_record_saves_a_probe_at_another_node_unless_it_lacks_headers() {
+    let cluster = share_cluster(2);
+    let (origin, _) = start_origin();
+    let keys =
+        json!({ "access": "origin", "rights": { "unreachable": "allow" }, "ttl": { "min_s": 1 } });
+    let site = cluster.add_site_with(origin.url(), keys);
+    assert_eq!(["/plain", "/named"].map(|target| get_status(&site, target, &[])), [200; 2]);
+    sleep(Duration::from_secs(3));
+    let before = origin.requests();
+    assert_eq!(site.edge(1).get("/plain").unwrap().body, b"content");
+    assert_eq!(origin.requests(), before);
+    assert_eq!(
+        site.edge(1).get("/named").unwrap().head.header("content-disposition"),
+        "attachment"
+    );
+}
+
+#[test]
+fn a_purge_ends_a_permission_although_a_user_fetches_the_same_bytes_again() {
+    let cluster = share_cluster(2);
+    let (origin, guest_status) = start_origin();
+    let site = cluster.add_site_with(origin.url(), json!({ "access": "origin" }));
+    assert_eq!(get_status(&site, "/plain", &[]), 200);
+    guest_status.store(403, Ordering::Relaxed);
+    let purge = cluster.control("node-0", &["purge", &site.url("/plain")]);
+    assert_eq!(purge.code, Some(0), "{}", purge.errors);
+    assert_eq!(get_status(&site, "/plain", USER), 200);
+    assert_eq!(get_status(&site, "/plain", &[]), 403);
+}
+
+#[test]
+fn a_redirect_does_not_extend_the_use_of_expired_content_in_an_outage() {
+    let cluster = share_cluster(2);
+    for (window_s, expected) in [(0, 503), (600, 200)] {
+        let (origin, guest_status) = start_origin();
+        let keys = json!({
+            "access": "origin", "follow": [origin.url().trim_start_matches("http://")],
+            "rights": { "unreachable": "allow" }, "ttl": { "stale_if_error_s": window_s },
+        });
+        let site = cluster.add_site_with(origin.url(), keys);
+        let get_both = || [USER, &[]].map(|headers| get_status(&site, "/moved", headers));
+        assert_eq!(get_both(), [200; 2]);
+        sleep(Duration::from_millis(1_200));
+        guest_status.store(503, Ordering::Relaxed);
+        assert_eq!(get_both(), [expected; 2], "{window_s}");
+    }
+}
