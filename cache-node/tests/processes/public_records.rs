@@ -24,7 +24,7 @@ fn start_origin() -> (ScriptedOrigin, Arc<AtomicU16>) {
             "/moved" => return answer(request, out, 307, "Location: /brief", b""),
             "/brief" => "Cache-Control: max-age=1",
             "/named" => "Cache-Control: max-age=600\nContent-Disposition: attachment",
-            _ => "Cache-Control: max-age=600",
+            _ => "Cache-Control: max-age=600\nSurrogate-Key: plain",
         };
         answer(request, out, 200, &format!("ETag: \"1\"\n{lines}"), b"content")
     });
@@ -36,21 +36,36 @@ fn get_status(site: &Site, target: &str, headers: &[(&str, &str)]) -> u16 {
 }
 
 #[test]
-fn a_record_saves_a_probe_at_another_node_unless_it_lacks_headers() {
+fn a_record_saves_a_probe_at_another_node_and_keeps_the_headers() {
     let cluster = share_cluster(2);
-    let (origin, _) = start_origin();
+    for min_s in [1, 60] {
+        let (origin, _) = start_origin();
+        let keys = json!({ "access": "origin", "rights": { "unreachable": "allow" }, "ttl": { "min_s": min_s } });
+        let site = cluster.add_site_with(origin.url(), keys);
+        assert_eq!(get_status(&site, "/named", &[]), 200);
+        sleep(Duration::from_secs(3));
+        let before = origin.requests();
+        let reply = site.edge(1).get("/named").unwrap();
+        assert_eq!(reply.head.header("content-disposition"), "attachment", "{min_s}");
+        assert_eq!(origin.requests(), before, "{min_s}");
+    }
+}
+
+#[test]
+fn a_purge_by_tag_ends_the_records_of_its_content_only() {
+    let cluster = share_cluster(2);
+    let (origin, guest_status) = start_origin();
     let keys =
-        json!({ "access": "origin", "rights": { "unreachable": "allow" }, "ttl": { "min_s": 1 } });
+        json!({ "access": "origin", "rights": { "unreachable": "allow" }, "ttl": { "min_s": 60 } });
     let site = cluster.add_site_with(origin.url(), keys);
-    assert_eq!(["/plain", "/named"].map(|target| get_status(&site, target, &[])), [200; 2]);
-    sleep(Duration::from_secs(3));
-    let before = origin.requests();
-    assert_eq!(site.edge(1).get("/plain").unwrap().body, b"content");
-    assert_eq!(origin.requests(), before);
-    assert_eq!(
-        site.edge(1).get("/named").unwrap().head.header("content-disposition"),
-        "attachment"
-    );
+    let get_both = || ["/plain", "/named"].map(|target| get_status(&site, target, &[]));
+    assert_eq!(get_both(), [200; 2]);
+    guest_status.store(403, Ordering::Relaxed);
+    let purge = cluster.control("node-0", &["purge", "--site", site.name(), "--tag", "plain"]);
+    assert_eq!(purge.code, Some(0), "{}", purge.errors);
+    assert_eq!(get_status(&site, "/plain", USER), 200);
+    guest_status.store(503, Ordering::Relaxed);
+    assert_eq!(get_both(), [503, 200]);
 }
 
 #[test]
@@ -72,7 +87,7 @@ fn a_redirect_does_not_extend_the_use_of_expired_content_in_an_outage() {
     for (window_s, expected) in [(0, 503), (600, 200)] {
         let (origin, guest_status) = start_origin();
         let keys = json!({
-            "access": "origin", "follow": [origin.url().trim_start_matches("http://")],
+            "access": "origin", "follow": ["127.0.0.1"],
             "rights": { "unreachable": "allow" }, "ttl": { "stale_if_error_s": window_s },
         });
         let site = cluster.add_site_with(origin.url(), keys);

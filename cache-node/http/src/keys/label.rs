@@ -54,6 +54,15 @@ pub fn validated(labels: &Labels, secret: &[u8; 32], site: &str, headers: Tagged
     labels
 }
 
+/// Adds the labels of another object, so that its purges also match the object with `labels`.
+pub fn merge(mut labels: Labels, other: &Labels) -> Labels {
+    let new: Vec<_> = other.hashes.iter().filter(|it| !labels.hashes.contains(it)).collect();
+    labels.hashes.extend(new);
+    labels.every_tag |= other.every_tag || labels.hashes.len() > LABELS_MAX;
+    labels.hashes.truncate(LABELS_MAX);
+    labels
+}
+
 /// Adds the labels by which purges match an object under its other names: `urls`, the keys of its
 /// URL that differ from the object's key, and the path as release 0.1 spelled it. Every version
 /// purges a URL by its key and by the [`variants_label`] of that key.

@@ -103,9 +103,9 @@ pub(super) fn is_for_readers(header: &Header) -> bool {
     audience(&header.name) == HeaderAudience::Readers
 }
 
-/// Whether the response has headers that its client needs, and that other readers must not get.
-pub(super) fn has_identity_headers(response: &HeaderMap) -> bool {
-    response.keys().any(|name| audience(name.as_str()) == HeaderAudience::Identity)
+/// Whether only clients with the same identity may get a remembered header.
+pub(super) fn is_for_identity(name: &str) -> bool {
+    audience(name) == HeaderAudience::Identity
 }
 
 /// The headers of a response with stored bytes. `own` come from the origin's response to the

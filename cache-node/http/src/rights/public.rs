@@ -1,7 +1,7 @@
 //! PURE. Records what an origin has served to clients without credentials. During an outage, a
 //! record replaces the origin's permission.
 //!
-//! Invariants: a record has only headers that all readers may get, and the links of a document. Its
+//! Invariants: a record has only headers that all readers may get, or that a guest has got. Its
 //! key is a keyed hash that differs from every URL's key.
 
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use http::header::{
 use http::{HeaderMap, Method, StatusCode};
 use serde::{Deserialize, Serialize};
 use shoal_proto::limits::INLINE_BODY_BYTES_MAX;
-use shoal_proto::{Freshness, Header, ObjectHead, ObjectKey};
+use shoal_proto::{Freshness, Header, Labels, ObjectHead, ObjectKey};
 
 use super::{Permission, PermissionKey, headers};
 use crate::caching::audience::sets_personal_cookie;
@@ -103,8 +103,9 @@ pub struct PublicRecord {
     pub at_ms: u64,
     /// The record is valid only together with the record of its scope.
     pub needs_scope: bool,
-    /// The response had no headers that a record leaves out but a remembered permission keeps.
-    pub has_all_headers: bool,
+    /// The labels of the content. The record's object gets them too, so that a purge by tag covers it.
+    #[serde(skip)]
+    pub labels: Labels,
     headers: Vec<(String, String)>,
     length: Option<u64>,
     is_linked: bool,
@@ -152,16 +153,7 @@ impl PublicRecord {
         let place = source.target().map(|it| it.place);
         let outage_limit_ms = source.target().and_then(|it| it.outage_limit_ms);
         let is_linked = source == ContentSource::Linked;
-        let has_all_headers = !headers::has_identity_headers(response);
-        Self {
-            has_all_headers,
-            headers,
-            length,
-            is_linked,
-            place,
-            outage_limit_ms,
-            ..Self::default()
-        }
+        Self { headers, length, is_linked, place, outage_limit_ms, ..Self::default() }
     }
 
     /// Describes a document together with its body; `None` if that is not text.
@@ -173,6 +165,18 @@ impl PublicRecord {
         }
         let is_missing = status == StatusCode::NOT_FOUND;
         Some(Self { document: Some(String::from_utf8(body).ok()?), is_missing, ..record })
+    }
+
+    /// Adds the headers of a guest's response that may differ for users, such as a file's name.
+    pub fn add_guest_headers(&mut self, response: &HeaderMap) {
+        self.headers.retain(|(name, _)| !headers::is_for_identity(name));
+        for (name, value) in
+            response.iter().filter(|(name, _)| headers::is_for_identity(name.as_str()))
+        {
+            let text = String::from_utf8(value.as_bytes().to_vec()).ok();
+            self.headers.extend(text.map(|text| (name.to_string(), text)));
+        }
+        self.headers.sort_by(|one, other| one.0.cmp(&other.0));
     }
 
     /// The headers and the body of the document, if the record contains one.
@@ -265,12 +269,7 @@ impl PublicRecord {
     pub fn replaces(&self, known: &Self, renewal_ms: u64) -> bool {
         // The body of an error may contain a request id.
         let is_same = (self.is_missing && known.is_missing)
-            || *known
-                == Self {
-                    at_ms: known.at_ms,
-                    has_all_headers: known.has_all_headers,
-                    ..self.clone()
-                };
+            || *known == Self { at_ms: known.at_ms, labels: known.labels.clone(), ..self.clone() };
         let renewal_ms =
             self.outage_limit_ms.map_or(renewal_ms, |it| renewal_ms.min(it / RENEWALS_PER_PERIOD));
         self.at_ms > known.at_ms && !(is_same && known.is_within(renewal_ms, self.at_ms))
@@ -301,7 +300,7 @@ mod tests {
     #[test]
     fn a_record_keeps_only_what_describes_the_content() {
         let own = record("etag: \"1\" | set-cookie: a=1 | x-account: ann | link: </ann>", 5);
-        assert_eq!(own, PublicRecord { has_all_headers: false, ..record("etag: \"1\"", 5) });
+        assert_eq!(own, record("etag: \"1\"", 5));
         assert_eq!(PublicRecord::decode(&own.encode().unwrap()), Some(own));
         assert_eq!(record(&format!("etag: {}", "a".repeat(RECORD_BYTES_MAX)), 5).encode(), None);
     }

@@ -9,6 +9,7 @@ use futures::{StreamExt, stream};
 use http::{HeaderMap, Method, StatusCode};
 use shoal_http::caching::parts;
 use shoal_http::caching::version::ContentVersion;
+use shoal_http::keys::label;
 use shoal_http::message::hop::{self, HeaderLookup};
 use shoal_http::pins::responses::{OriginLapse, manifest_target};
 use shoal_http::rights::public::{
@@ -23,11 +24,11 @@ use super::doubts::DOUBT_MAX;
 use super::recording::answers_from_record;
 use super::records::RequestArrival;
 use crate::directory::GuestAccess;
-use crate::fetch::Fetcher;
 use crate::fetch::heap::on_heap;
 use crate::fetch::pins::responses::PinnedRoute;
 use crate::fetch::request::types::{BaseRequest, BodyStream, FetchRequest, OriginResponse};
 use crate::fetch::response::fetched::{Fetched, FetchedObject};
+use crate::fetch::{Fetcher, FetcherState};
 
 /// How long a response waits for its check, if the result or later requests depend on that.
 const CHECK_WAIT: Duration = Duration::from_secs(2);
@@ -46,7 +47,7 @@ impl Fetcher {
             on_heap(|| self.check_listed_repository(request, arrival)).await;
         }
         let keeps_records = outage_period_ms(&request.site).is_some();
-        let finding = keeps_records.then(|| read_finding(request, &fetched)).flatten();
+        let finding = keeps_records.then(|| read_finding(&self.inner, request, &fetched)).flatten();
         if let Some(finding) = &finding {
             self.record_without_token(request, arrival, finding);
         }
@@ -238,7 +239,8 @@ impl Fetcher {
         let status = response.status;
         let answer = response.headers.clone();
         let record = move |body: Vec<u8>| {
-            let record = PublicRecord::with_document(status, &answer, body);
+            let record = PublicRecord::with_document(status, &answer, body)
+                .map(|it| check.fetcher.inner.complete_record(&check.request, &answer, it));
             match (own, record) {
                 (Some(claim), Some(it)) => check
                     .fetcher
@@ -286,36 +288,46 @@ fn is_public_document(request: &FetchRequest, response: &OriginResponse) -> bool
 }
 
 /// Extracts the origin's decision about a request from its response, if there is one.
-fn read_finding(request: &FetchRequest, fetched: &Fetched) -> Option<Finding> {
+fn read_finding(
+    inner: &FetcherState,
+    request: &FetchRequest,
+    fetched: &Fetched,
+) -> Option<Finding> {
     let current = request
         .grant()
         .filter(|grant| grant.basis == PermissionBasis::Current && !grant.is_personal);
     let current = current.map(|grant| grant.permission);
+    let describe = |headers: &HeaderMap, length, source| {
+        inner.complete_record(request, headers, PublicRecord::new(headers, length, source))
+    };
     let record = match fetched {
         Fetched::Object(FetchedObject { head, .. }) => {
             let permission = current?;
             let length = parts::total(head).or(head.length).or(permission.described_length());
-            PublicRecord::new(&hop::from_stored(&head.headers), length, permission.source())
+            let mut record =
+                describe(&hop::from_stored(&head.headers), length, permission.source());
+            record.labels = label::merge(record.labels, &head.labels);
+            record
         }
         Fetched::Pass(response) => match response.status {
             StatusCode::OK
                 if request.method == Method::HEAD && !request.is_private_to_client(response) =>
             {
-                PublicRecord::new(&response.headers, response.length, response.source)
+                describe(&response.headers, response.length, response.source)
             }
             // The response may be a login page, which revokes a record but must not replace it.
             StatusCode::OK if request.is_private_to_client(response) => {
                 return Some(Finding::Unclear);
             }
             StatusCode::OK if !is_public_document(request, response) => {
-                let passed = PublicRecord::new(&response.headers, response.length, response.source);
+                let passed = describe(&response.headers, response.length, response.source);
                 return Some(Finding::Unstored(passed));
             }
             // The first range of an object passes through while its parts are stored.
             StatusCode::PARTIAL_CONTENT => {
                 let (_, total) = parts::received_range(&response.headers, response.length)?;
                 let headers = parts::whole_headers(&response.headers);
-                PublicRecord::new(&headers, Some(total), current?.source())
+                describe(&headers, Some(total), current?.source())
             }
             StatusCode::PRECONDITION_FAILED => return None,
             status => {

@@ -95,7 +95,8 @@ impl PublicCheck {
             return None;
         }
         let headers = hop::from_stored(&object.head.headers);
-        let record = PublicRecord::with_document(StatusCode::OK, &headers, body.into())?;
+        let mut record = PublicRecord::with_document(StatusCode::OK, &headers, body.into())?;
+        record.labels = object.head.labels.clone();
         inner.write_record(&by_digest, self.arrival, key, &record.dated(of_tag.at_ms, true)).await;
         Some(())
     }

@@ -21,6 +21,7 @@ use futures::stream;
 use http::header::ORIGIN;
 use http::{HeaderMap, Method, StatusCode};
 use shoal_http::caching::serve;
+use shoal_http::keys::label;
 use shoal_http::rights::PermissionBasis;
 use shoal_http::rights::public::{PublicRecord, fresh_period_ms, outage_period_ms, record_key};
 use shoal_http::site::Site;
@@ -186,6 +187,7 @@ impl FetcherState {
         );
         let mut job = FlightJob::new(self, request, flight);
         let length = Some(body.len() as u64);
+        let labels = self.build_labels(&job.request, &HeaderMap::new());
         let head = ObjectHead {
             key,
             site: site.name().to_owned(),
@@ -200,7 +202,7 @@ impl FetcherState {
                 ..Freshness::default()
             },
             fence_position: arrival.fence_position,
-            labels: self.build_labels(&job.request, &HeaderMap::new()),
+            labels: self.directory.fit_labels(label::merge(labels, &record.labels)),
         };
         let Ok(partial) = self.store.begin(head).await else { return };
         on_heap(|| job.store_body(partial, Box::pin(stream::iter([Ok(body)])))).await;
@@ -234,11 +236,10 @@ impl Fetcher {
 
 impl FetchRequest {
     /// Gives a guest the permission that the record's own node remembers, which suffices for content with
-    /// a lifetime. A record has no CORS headers, so a request with `Origin` needs its own.
+    /// a lifetime. A request with `Origin` needs CORS headers of its own.
     fn adopt_permission(&self, record: &PublicRecord) {
         if let Some(authorization) = &self.authorization
             && authorization.grant().is_none()
-            && record.has_all_headers
             && record.document().is_none()
             && !self.is_from_node
             && !self.headers.contains_key(ORIGIN)

@@ -118,11 +118,13 @@ impl PublicCheck {
         let sent = inner.send_as_client(method.clone(), &self.request, HeaderMap::new());
         let mut response = sent.await.ok()?;
         let status = response.status;
+        let complete = |record| inner.complete_record(&self.request, &response.headers, record);
         if status.is_success() == exists
             && is_recordable_document(site, policy, method, response.head())
         {
             let body = collect_body(&mut response.body, RECORD_BYTES_MAX).await.ok()?;
-            let record = PublicRecord::with_document(status, &response.headers, body.into());
+            let record =
+                PublicRecord::with_document(status, &response.headers, body.into()).map(complete);
             let fitting = record.filter(|record| record.encode().is_some());
             return Some(fitting.map_or(Finding::Unclear, Finding::Content));
         }
@@ -130,7 +132,7 @@ impl PublicCheck {
         match ProbeResult::from_status(status) {
             ProbeResult::Allowed if is_head => {
                 let record = PublicRecord::new(&response.headers, response.length, response.source);
-                Some(Finding::Content(record))
+                Some(Finding::Content(complete(record)))
             }
             ProbeResult::Allowed => Some(Finding::Unclear),
             ProbeResult::Refused => Some(Finding::Refusal(status)),

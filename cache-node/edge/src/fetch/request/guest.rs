@@ -8,6 +8,7 @@ use futures::StreamExt;
 use http::{HeaderMap, Method, StatusCode};
 use shoal_http::caching::parts;
 use shoal_http::config::credentials::Credentials;
+use shoal_http::keys::label;
 use shoal_http::rights::public::PublicRecord;
 use shoal_http::rights::{AccessClaim, AuthProbe, ClaimedRequest, ProbeResult};
 use shoal_http::site::Site;
@@ -43,7 +44,11 @@ impl GuestResult {
         matches!(*self, Self::Refused(StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN))
     }
 
-    fn from_response(guest: &FetchRequest, response: &OriginResponse) -> Self {
+    fn from_response(
+        inner: &FetcherState,
+        guest: &FetchRequest,
+        response: &OriginResponse,
+    ) -> Self {
         let (status, headers, length) = response.head();
         match ProbeResult::from_status(status) {
             ProbeResult::Unavailable => Self::Unavailable(format!("the origin answers {status}")),
@@ -54,7 +59,8 @@ impl GuestResult {
                     }
                     _ => length,
                 };
-                Self::Public(PublicRecord::new(headers, total, response.source))
+                let record = PublicRecord::new(headers, total, response.source);
+                Self::Public(inner.complete_record(guest, headers, record))
             }
             ProbeResult::Allowed | ProbeResult::Refused => Self::from_refusal(status),
         }
@@ -95,6 +101,22 @@ impl FetcherState {
         AccessClaim::new(&self.secret, site, policy, key, &sent)
     }
 
+    /// Adds the tags of a `response` to its record, and the headers that all guests get.
+    pub(crate) fn complete_record(
+        &self,
+        request: &FetchRequest,
+        response: &HeaderMap,
+        mut record: PublicRecord,
+    ) -> PublicRecord {
+        let BaseRequest { site, target, headers, .. } = &*request.base;
+        record.labels =
+            label::labels(&self.secret, site.name(), target, (response, &site.rules.tags));
+        if site.identity.is_anonymous(request.own_target(), headers) {
+            record.add_guest_headers(response);
+        }
+        record
+    }
+
     /// Probes the URL of a request that [`FetchRequest::for_guest`] has made.
     pub(crate) async fn probe_as_guest(&self, guest: &FetchRequest) -> GuestResult {
         let mut result = GuestResult::Unavailable("the origin was not probed".to_owned());
@@ -112,7 +134,7 @@ impl FetcherState {
                 response = self.send_as_client(Method::GET, guest, HeaderMap::new()).await;
             }
             result = match response {
-                Ok(response) => GuestResult::from_response(guest, &response),
+                Ok(response) => GuestResult::from_response(self, guest, &response),
                 Err(error) => GuestResult::Unavailable(error.to_string()),
             };
             if matches!(result, GuestResult::Public(_) | GuestResult::Unavailable(_)) {
