@@ -19,6 +19,7 @@ pub struct ContentVersion {
     pub(crate) length: Option<u64>,
     /// The response is HTML, so it may be a login page.
     pub(crate) is_html: bool,
+    pub(crate) has_type: bool,
 }
 
 fn strong_tag(value: &[u8]) -> Option<Vec<u8>> {
@@ -34,6 +35,7 @@ impl ContentVersion {
             digest: digest::stated(head).first().copied(),
             length,
             is_html: head.is_html(),
+            has_type: head.has_type(),
         }
     }
 

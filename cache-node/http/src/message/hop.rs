@@ -118,6 +118,11 @@ pub trait HeaderLookup {
     /// The first value of a header, by its name in lower case.
     fn value(&self, name: &str) -> Option<&[u8]>;
 
+    /// Whether the response has a `Content-Type`.
+    fn has_type(&self) -> bool {
+        self.value("content-type").is_some()
+    }
+
     /// Whether the body is JSON, like the documents of an upstream's API.
     fn is_json(&self) -> bool {
         self.value("content-type").is_some_and(|kind| kind.starts_with(b"application/json"))

@@ -164,7 +164,10 @@ impl Permission {
         if policy.digest.is_some() {
             self.covers(policy, earlier)
         } else if earlier.is_named() {
-            self.covers_any(policy) && (earlier.is_html || !self.version.is_html)
+            // Browsers also show a page that has no type.
+            let has_lost_type =
+                self.source.target().is_some() && earlier.has_type && !self.version.has_type;
+            self.covers_any(policy) && (earlier.is_html || !self.version.is_html) && !has_lost_type
         } else {
             self.headers.is_json() || policy.is_hidden_listing(StatusCode::OK, &self.headers)
         }

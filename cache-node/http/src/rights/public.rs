@@ -318,6 +318,16 @@ mod tests {
     }
 
     #[test]
+    fn a_redirect_to_a_response_without_a_type_may_lead_to_a_login_page() {
+        let policy = RequestPolicy::default();
+        let typed = record("etag: \"1\" | content-type: text/csv", 1);
+        let untyped = record("etag: \"2\"", 2);
+        assert!(untyped.may_be_login_page(&policy, &typed));
+        assert!(!untyped.may_be_login_page(&policy, &record("etag: \"1\"", 1)));
+        assert!(!typed.may_be_login_page(&policy, &untyped));
+    }
+
+    #[test]
     fn a_404_with_another_body_is_not_written_again() {
         let missing = |body: &str, at_ms| {
             let record =

@@ -83,6 +83,8 @@ pub(super) enum GuestCheckReason {
     Refusal,
     /// HTML is a login page unless the pin has HTML too.
     Page,
+    /// A response without a type may be a login page if the pin has a type.
+    Untyped,
     /// A document without a version is a refusal if the pin has a version.
     Document,
     /// A repository that refused guests may be public again.
@@ -287,6 +289,9 @@ impl PublicCheck {
             }
             Some(GuestCheckReason::Page) => {
                 inner.find_public_head(&self.request).await.is_some_and(|head| !head.is_html())
+            }
+            Some(GuestCheckReason::Untyped) => {
+                inner.find_public_head(&self.request).await.is_some_and(|head| head.has_type())
             }
             Some(GuestCheckReason::Document) => {
                 let head = inner.find_public_head(&self.request).await;

@@ -204,6 +204,9 @@ impl Fetcher {
             }
             Fetched::Pass(it) if it.headers.is_html() => Some(GuestCheckReason::Page),
             Fetched::Object(it) if it.head.is_html() => Some(GuestCheckReason::Page),
+            Fetched::Object(it) if !it.head.has_type() && request.policy.scope.is_none() => {
+                Some(GuestCheckReason::Untyped)
+            }
             _ => (request.policy.scope.is_some()
                 && self.inner.find_guest_access(request) == GuestAccess::Withdrawn)
                 .then_some(GuestCheckReason::Reopened),
