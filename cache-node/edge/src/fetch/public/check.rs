@@ -19,6 +19,7 @@ use shoal_http::upstream::throttling::is_anonymous_read;
 use shoal_proto::ObjectKey;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
+use super::check_reasons::GuestCheckReason;
 use super::doubts::HeldDoubt;
 use super::records::{RecordKeys, RequestArrival};
 use crate::clock;
@@ -72,23 +73,6 @@ pub(super) enum Finding {
     /// A successful response for one client, or none in time. It says nothing about guests.
     Unclear,
     Refusal(StatusCode),
-}
-
-/// Why a client's response may change who may read a pin.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum GuestCheckReason {
-    /// A registry asks a client without a token for one. Its token server may be down.
-    Challenge,
-    /// The client did not get content, or what may be a login page.
-    Refusal,
-    /// HTML is a login page unless the pin has HTML too.
-    Page,
-    /// A response without a type may be a login page if the pin has a type.
-    Untyped,
-    /// A document without a version is a refusal if the pin has a version.
-    Document,
-    /// A repository that refused guests may be public again.
-    Reopened,
 }
 
 /// What a probe means for the client whose response caused it.

@@ -8,9 +8,8 @@ use std::time::Duration;
 use futures::{StreamExt, stream};
 use http::{HeaderMap, Method, StatusCode};
 use shoal_http::caching::parts;
-use shoal_http::caching::version::ContentVersion;
 use shoal_http::keys::label;
-use shoal_http::message::hop::{self, HeaderLookup};
+use shoal_http::message::hop;
 use shoal_http::pins::responses::{OriginLapse, manifest_target};
 use shoal_http::rights::public::{
     PublicRecord, RECORD_BYTES_MAX, is_recordable_document, outage_period_ms,
@@ -19,7 +18,8 @@ use shoal_http::rights::{PermissionBasis, ProbeResult};
 use shoal_http::upstream::throttling::is_anonymous_read;
 use shoal_http::uri::resource::ResourceKind;
 
-use super::check::{Finding, GuestCheckReason, GuestVerdict, PublicCheck};
+use super::check::{Finding, GuestVerdict, PublicCheck};
+use super::check_reasons::GuestCheckReason;
 use super::doubts::DOUBT_MAX;
 use super::recording::answers_from_record;
 use super::records::RequestArrival;
@@ -181,36 +181,6 @@ impl Fetcher {
             None => self.find_check_reason(request, fetched),
         }?;
         Some((route, check_reason))
-    }
-
-    /// Why a response that is no lapse may still change who may read a pin.
-    fn find_check_reason(
-        &self,
-        request: &FetchRequest,
-        fetched: &Fetched,
-    ) -> Option<GuestCheckReason> {
-        let is_redirect = |it: StatusCode| it.is_redirection() && it != StatusCode::NOT_MODIFIED;
-        let has_no_version = |it: &OriginResponse| {
-            it.status.is_success() && !ContentVersion::is_named_in(&it.headers)
-        };
-        match fetched {
-            _ if !request.site.origin_authorizes() => None,
-            Fetched::Pass(it) if has_no_version(it) && it.headers.is_json() => {
-                Some(GuestCheckReason::Document)
-            }
-            // A redirect or a response without a version may be a login page, or lead to one.
-            Fetched::Pass(it) if has_no_version(it) || is_redirect(it.status) => {
-                Some(GuestCheckReason::Refusal)
-            }
-            Fetched::Pass(it) if it.headers.is_html() => Some(GuestCheckReason::Page),
-            Fetched::Object(it) if it.head.is_html() => Some(GuestCheckReason::Page),
-            Fetched::Object(it) if !it.head.has_type() && request.policy.scope.is_none() => {
-                Some(GuestCheckReason::Untyped)
-            }
-            _ => (request.policy.scope.is_some()
-                && self.inner.find_guest_access(request) == GuestAccess::Withdrawn)
-                .then_some(GuestCheckReason::Reopened),
-        }
     }
 
     /// Records a small document while it passes through to an anonymous client. A model hub's listings
