@@ -44,6 +44,13 @@ pub fn labels(secret: &[u8; 32], site: &str, target: &str, headers: Tagged<'_>) 
     labels
 }
 
+/// The labels of a response's tags alone, to [`merge`] into those of an object.
+pub fn hash_tags(secret: &[u8; 32], site: &str, headers: Tagged<'_>) -> Labels {
+    let mut labels = Labels::default();
+    add_tags(&mut labels, secret, site, headers);
+    labels
+}
+
 /// Adds the labels of the tags in a `304` response. Existing labels are kept.
 pub fn validated(labels: &Labels, secret: &[u8; 32], site: &str, headers: Tagged<'_>) -> Labels {
     let mut labels = labels.clone();
@@ -58,7 +65,13 @@ pub fn validated(labels: &Labels, secret: &[u8; 32], site: &str, headers: Tagged
 pub fn merge(mut labels: Labels, other: &Labels) -> Labels {
     let new: Vec<_> = other.hashes.iter().filter(|it| !labels.hashes.contains(it)).collect();
     labels.hashes.extend(new);
-    labels.every_tag |= other.every_tag || labels.hashes.len() > LABELS_MAX;
+    labels.every_tag |= other.every_tag;
+    truncate(labels)
+}
+
+/// Drops the labels beyond the limit. The object then matches purges by any tag.
+fn truncate(mut labels: Labels) -> Labels {
+    labels.every_tag |= labels.hashes.len() > LABELS_MAX;
     labels.hashes.truncate(LABELS_MAX);
     labels
 }
@@ -116,9 +129,7 @@ fn add_spelled_aliases(
     // Tags come last, because only tags can be dropped: `every_tag` replaces them.
     aliases.truncate(PORTABLE_LABELS_MAX - PATH_LEVELS_MAX - 1);
     aliases.append(&mut labels.hashes);
-    labels.every_tag |= aliases.len() > LABELS_MAX;
-    aliases.truncate(LABELS_MAX);
-    Labels { hashes: aliases, ..labels }
+    truncate(Labels { hashes: aliases, ..labels })
 }
 
 /// The label shared by all variants of a URL that have their own keys.

@@ -108,9 +108,8 @@ impl FetcherState {
         response: &HeaderMap,
         mut record: PublicRecord,
     ) -> PublicRecord {
-        let BaseRequest { site, target, headers, .. } = &*request.base;
-        record.labels =
-            label::labels(&self.secret, site.name(), target, (response, &site.rules.tags));
+        let BaseRequest { site, headers, .. } = &*request.base;
+        record.labels = label::hash_tags(&self.secret, site.name(), (response, &site.rules.tags));
         if site.identity.is_anonymous(request.own_target(), headers) {
             record.add_guest_headers(response);
         }

@@ -13,7 +13,7 @@ use http::{HeaderMap, HeaderValue, Method, Request, StatusCode};
 use shoal_http::caching::freshness::{ExchangeTimes, freshness};
 use shoal_http::caching::ttl_bounds::LifetimeBounds;
 use shoal_http::rewrite::follow::{self, ContentSource, RedirectOutcome};
-use shoal_http::rights::public::find_outage_limit_ms;
+use shoal_http::rights::public::{find_outage_limit_ms, outage_period_ms};
 use shoal_http::site::Site;
 use shoal_http::upstream::{denials, describe_error, link_routes};
 use shoal_http::uri::reference::RequestDestination;
@@ -196,14 +196,17 @@ fn merge_redirects(
     let bounds = LifetimeBounds::new(site, &request.target, &request.headers);
     bounds.apply_behind_redirect(site, destination, &mut response.headers);
     let times = ExchangeTimes { request_ms: 0, response_ms: 0 };
-    let of_target = freshness(&response.headers, times, &site.rules);
+    let of_target =
+        outage_period_ms(site).map(|_| freshness(&response.headers, times, &site.rules));
     for (status, redirect) in redirects.iter().rev() {
         let implied_ms = follow::find_implied_lifetime_ms(site, &request.headers, *status);
         response.headers =
             follow::merge_headers(implied_ms, redirect, &response.headers, &site.rules);
     }
     follow::add_links(&mut response.headers, &pages);
-    if let ContentSource::Redirected(target) = &mut response.source {
+    if let Some(of_target) = of_target
+        && let ContentSource::Redirected(target) = &mut response.source
+    {
         let merged = freshness(&response.headers, times, &site.rules);
         target.outage_limit_ms = find_outage_limit_ms(site, &of_target, &merged);
     }
