@@ -1,7 +1,7 @@
 //! Tests what guests get under earlier permissions, at a site with `access = "origin"`.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
+use std::sync::{Arc, Barrier};
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -22,6 +22,7 @@ fn start_origin() -> (ScriptedOrigin, Arc<AtomicU16>) {
         }
         let lines = match request.target.as_str() {
             "/moved" => return answer(request, out, 307, "Location: /brief", b""),
+            "/bare" => "Content-Type: text/plain",
             "/brief" => "Cache-Control: max-age=1",
             "/named" => "Cache-Control: max-age=600\nContent-Disposition: attachment",
             _ => "Cache-Control: max-age=600\nSurrogate-Key: plain",
@@ -38,17 +39,63 @@ fn get_status(site: &Site, target: &str, headers: &[(&str, &str)]) -> u16 {
 #[test]
 fn a_record_saves_a_probe_at_another_node_and_keeps_the_headers() {
     let cluster = share_cluster(2);
-    for min_s in [1, 60] {
+    for (policy, min_s) in [("allow", 1), ("allow", 60), ("refuse", 1)] {
         let (origin, _) = start_origin();
-        let keys = json!({ "access": "origin", "rights": { "unreachable": "allow" }, "ttl": { "min_s": min_s } });
+        let keys = json!({ "access": "origin", "rights": { "unreachable": policy }, "ttl": { "min_s": min_s } });
         let site = cluster.add_site_with(origin.url(), keys);
         assert_eq!(get_status(&site, "/named", &[]), 200);
         sleep(Duration::from_secs(3));
         let before = origin.requests();
         let reply = site.edge(1).get("/named").unwrap();
-        assert_eq!(reply.head.header("content-disposition"), "attachment", "{min_s}");
-        assert_eq!(origin.requests(), before, "{min_s}");
+        assert_eq!(reply.head.header("content-disposition"), "attachment", "{policy}, {min_s}");
+        assert_eq!(origin.requests(), before, "{policy}, {min_s}");
     }
+}
+
+#[test]
+fn a_minimum_lifetime_alone_saves_probes_and_bridges_no_outage() {
+    let cluster = share_cluster(2);
+    for (min_s, expected) in [(60, 200), (1, 503)] {
+        let (origin, guest_status) = start_origin();
+        let keys = json!({ "access": "origin", "ttl": { "min_s": min_s } });
+        let site = cluster.add_site_with(origin.url(), keys);
+        assert_eq!(get_status(&site, "/bare", &[]), 200);
+        sleep(Duration::from_secs(3));
+        guest_status.store(503, Ordering::Relaxed);
+        for node in [0, 1] {
+            assert_eq!(site.edge(node).get("/bare").unwrap().head.status, expected, "{min_s}");
+        }
+        assert_eq!(get_status(&site, "/bare", USER), 503, "a user needs its own permission");
+    }
+}
+
+#[test]
+fn a_purge_ends_a_permission_whose_response_is_still_on_its_way() {
+    let cluster = share_cluster(2);
+    let is_first = AtomicBool::new(true);
+    let purging = Arc::new(Barrier::new(2));
+    let at_origin = Arc::clone(&purging);
+    let origin = ScriptedOrigin::start(move |request, out| {
+        if !request.head.contains("bearer") {
+            if !is_first.swap(false, Ordering::Relaxed) {
+                return answer(request, out, 403, "", b"");
+            }
+            at_origin.wait();
+            at_origin.wait();
+        }
+        answer(request, out, 200, "ETag: \"1\"\nCache-Control: max-age=600", b"content")
+    });
+    let site = cluster.add_site_with(origin.url(), json!({ "access": "origin" }));
+    assert_eq!(get_status(&site, "/plain", USER), 200);
+    std::thread::scope(|scope| {
+        scope.spawn(|| get_status(&site, "/plain", &[]));
+        purging.wait();
+        let purge = cluster.control("node-0", &["purge", &site.url("/plain")]);
+        let refill = get_status(&site, "/plain", USER);
+        purging.wait();
+        assert_eq!((purge.code, refill), (Some(0), 200), "{}", purge.errors);
+    });
+    assert_eq!(get_status(&site, "/plain", &[]), 403);
 }
 
 #[test]

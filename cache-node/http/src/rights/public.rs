@@ -1,5 +1,5 @@
-//! PURE. Records what an origin has served to clients without credentials. During an outage, a
-//! record replaces the origin's permission.
+//! PURE. Records what an origin has served to clients without credentials. For `ttl.min_s`, and
+//! during an outage, a record replaces the origin's permission.
 //!
 //! Invariants: a record has only headers that all readers may get, or that a guest has got. Its
 //! key is a keyed hash that differs from every URL's key.
@@ -38,8 +38,8 @@ const RENEWALS_PER_PERIOD: u64 = 10;
 /// Longest time after which a confirmed record is written again, in milliseconds.
 const RENEWAL_MS_MAX: u64 = 3_600_000;
 
-/// How long the site's records are valid during an outage, in milliseconds; `None` if it keeps
-/// none.
+/// How long the site's records are valid during an outage, in milliseconds; `None` if they bridge
+/// no outage.
 pub fn outage_period_ms(site: &Site) -> Option<u64> {
     let stated_s = site.ttl.stale_if_error_s.unwrap_or(0);
     let period_s = match site.rights.unreachable {
@@ -53,6 +53,13 @@ pub fn outage_period_ms(site: &Site) -> Option<u64> {
 /// For how long a record answers requests while the origin is up, in milliseconds.
 pub fn fresh_period_ms(site: &Site) -> u64 {
     site.ttl.min_s.unwrap_or(0).min(site.rights.remember_s) * 1_000
+}
+
+/// How long the site has a use for a record, in milliseconds; `None` if it keeps none. With
+/// `ttl.min_s`, a record also counts as a remembered permission.
+pub fn record_period_ms(site: &Site) -> Option<u64> {
+    let saves_probes = site.origin_authorizes() && fresh_period_ms(site) > 0;
+    outage_period_ms(site).max(saves_probes.then_some(site.rights.remember_s * 1_000))
 }
 
 /// For how long a permission or record bridges an outage, if that is less than usual. A redirect without a
@@ -69,7 +76,8 @@ pub fn find_outage_limit_ms(site: &Site, target: &Freshness, merged: &Freshness)
 
 /// After how long a confirmed record is written again, in milliseconds.
 pub fn renewal_period_ms(site: &Site) -> u64 {
-    (outage_period_ms(site).unwrap_or(0) / RENEWALS_PER_PERIOD).min(RENEWAL_MS_MAX)
+    let period_ms = outage_period_ms(site).or(record_period_ms(site)).unwrap_or(0);
+    (period_ms / RENEWALS_PER_PERIOD).min(RENEWAL_MS_MAX)
 }
 
 /// The key of the record for a permission of anonymous clients.

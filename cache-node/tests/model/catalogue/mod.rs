@@ -131,6 +131,8 @@ impl UpstreamBuilder<'_> {
             // The presets' own lifetime of 9 s is longer than any run.
             self.maybe_set(60, "ttl.min_s = 1");
             self.maybe_set(60, "ttl.max_s = 1");
+        } else if self.scenario.sets("access = \"origin\"") {
+            self.maybe_set(20, "ttl.min_s = 1");
         }
         let default_s = self.rng.pick(&["ttl.default_s = 1", "ttl.default_s = 600"]);
         self.maybe_set(25, default_s);

@@ -249,20 +249,25 @@ impl ResponseCase<'_> {
             }
     }
 
-    /// With `rights.unreachable = "public"`: whether the origin has shown this response to a client
-    /// without credentials, within `ttl.min_s` or before an outage.
+    /// Whether the origin has shown this response to a client without credentials: within
+    /// `ttl.min_s`, or before an outage if `rights.unreachable` allows that.
     fn was_public(&self) -> bool {
         let path = self.request.path();
         let guest = strip_credentials(&self.request);
         let in_registry = self.site.is_registry() && repository_in(path).is_some();
         let is_guest = guest == self.request;
         let counts_as_guest = is_guest || in_registry || self.may_lose_hub_token();
-        if !self.site.keeps_public(path) || !counts_as_guest {
+        let recent = read_seconds(&self.site.ttl(path)["min_s"]).unwrap_or_default();
+        let has_min_lifetime = self.site.origin_authorises() && is_guest && !recent.is_zero();
+        let is_kept = self.site.keeps_public(path) && counts_as_guest;
+        if !is_kept && !has_min_lifetime {
             return false;
         }
-        let recent = read_seconds(&self.site.ttl(path)["min_s"]).unwrap_or_default();
-        let window =
-            if self.had_outage() { FOREVER } else { recent.min(self.site.remembers_for()) };
+        let window = if is_kept && self.had_outage() {
+            FOREVER
+        } else {
+            recent.min(self.site.remembers_for())
+        };
         let is_shown = |past: &PastState<'_>| {
             let mut endings = self.matching_outcomes(past.state, &guest).into_iter();
             endings.any(|ending| {

@@ -290,7 +290,7 @@ impl NodeClient {
     pub async fn find_stored_document(&self, url: &ResolvedUrl) -> Option<Vec<u8>> {
         // A hub's documents are incomplete without the links to their next pages.
         if !url.site.model_hub
-            && let Some(period_ms) = rights::public::outage_period_ms(&url.site)
+            && let Some(period_ms) = rights::public::record_period_ms(&url.site)
             && let Some(record) =
                 self.fetcher.inner.find_public(&self.describe_named(url), period_ms).await
             && let Some((_, body)) = record.document()

@@ -202,7 +202,7 @@ impl FetcherState {
             &request.conditions,
             stored,
         ) {
-            let sent = clock::monotonic();
+            let sent = self.note_departure();
             let probing = FetchRequest { is_probe: !probe.is_unchanged, ..request.clone() };
             let answer =
                 self.fetch_as_client(probe.method.clone(), &probing, probe.conditions.clone());

@@ -12,7 +12,7 @@ use shoal_http::keys::label;
 use shoal_http::message::hop;
 use shoal_http::pins::responses::{OriginLapse, manifest_target};
 use shoal_http::rights::public::{
-    PublicRecord, RECORD_BYTES_MAX, is_recordable_document, outage_period_ms,
+    PublicRecord, RECORD_BYTES_MAX, is_recordable_document, record_period_ms,
 };
 use shoal_http::rights::{PermissionBasis, ProbeResult};
 use shoal_http::upstream::throttling::is_anonymous_read;
@@ -46,7 +46,7 @@ impl Fetcher {
         if lapse.is_some() {
             on_heap(|| self.check_listed_repository(request, arrival)).await;
         }
-        let keeps_records = outage_period_ms(&request.site).is_some();
+        let keeps_records = record_period_ms(&request.site).is_some();
         let finding = keeps_records.then(|| read_finding(&self.inner, request, &fetched)).flatten();
         if let Some(finding) = &finding {
             self.record_without_token(request, arrival, finding);

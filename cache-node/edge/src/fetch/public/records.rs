@@ -23,7 +23,9 @@ use http::{HeaderMap, Method, StatusCode};
 use shoal_http::caching::serve;
 use shoal_http::keys::label;
 use shoal_http::rights::PermissionBasis;
-use shoal_http::rights::public::{PublicRecord, fresh_period_ms, outage_period_ms, record_key};
+use shoal_http::rights::public::{
+    PublicRecord, fresh_period_ms, outage_period_ms, record_key, record_period_ms,
+};
 use shoal_http::site::Site;
 use shoal_http::upstream;
 use shoal_http::upstream::hub_api::find_equivalent;
@@ -61,17 +63,22 @@ impl RecordKeys {
     /// Returns `None` if the site keeps no records.
     pub(super) fn new(inner: &FetcherState, request: &FetchRequest) -> Option<Self> {
         let BaseRequest { site, policy, method, headers, .. } = &*request.base;
-        outage_period_ms(site)?;
+        record_period_ms(site)?;
         let is_anonymous = site.identity.is_anonymous(request.own_target(), headers);
         // An origin that sees client addresses may trust the node's address more than the client's.
         let has_guests = policy.scope.is_some() && !site.forwarded.is_enabled();
+        // Only an outage justifies a guest's extra probe, or a record for content with a digest.
+        let has_use = match outage_period_ms(site) {
+            Some(_) => is_anonymous || has_guests,
+            None => is_anonymous && policy.digest.is_none(),
+        };
         let claim = inner.claim_for_guest(request, method);
         let scope = claim.scope.map(|scope| record_key(&inner.secret, &scope.readers[1]));
         Some(Self {
             url: record_key(&inner.secret, &claim.own),
             scope,
             is_anonymous,
-            applies_to_client: (is_anonymous || has_guests) && !policy.is_signed,
+            applies_to_client: has_use && !policy.is_signed,
         })
     }
 }
@@ -197,7 +204,7 @@ impl FetcherState {
             chunk_size: chunk_size_for(length),
             freshness: Freshness {
                 response_time_ms: record.at_ms,
-                lifetime_ms: outage_period_ms(site).unwrap_or(0),
+                lifetime_ms: record_period_ms(site).unwrap_or(0),
                 never_stale: true,
                 ..Freshness::default()
             },

@@ -17,7 +17,7 @@ use http::{HeaderMap, Method, StatusCode};
 use shoal_http::names::is_hub_document;
 use shoal_http::rights::ProbeResult;
 use shoal_http::rights::public::{
-    PublicRecord, RECORD_BYTES_MAX, is_recordable_document, renewal_period_ms,
+    PublicRecord, RECORD_BYTES_MAX, is_recordable_document, outage_period_ms, renewal_period_ms,
 };
 
 use super::check::{Finding, PROBE_MAX, PublicCheck};
@@ -53,6 +53,7 @@ impl Fetcher {
         arrival: RequestArrival,
         finding: &Finding,
     ) -> Option<()> {
+        outage_period_ms(&request.site)?;
         let guest = request.without_optional_token()?.for_guest(&request.target);
         let shown = match finding {
             Finding::Content(record) | Finding::Unstored(record) => Some(record.clone()),

@@ -28,7 +28,6 @@ use shoal_http::upstream::AllowedConditions;
 use shoal_proto::ObjectHead;
 
 use super::parts::{Assembly, PARTS_AHEAD};
-use crate::clock;
 use crate::fetch::Fetcher;
 use crate::fetch::flights::flight::{FlightOutcome, wait_for_outcome};
 use crate::fetch::flights::job::FlightJob;
@@ -117,7 +116,7 @@ impl Fetcher {
         request: &FetchRequest,
         conditions: HeaderMap,
     ) -> Result<ClassifiedResponse> {
-        let sent = clock::monotonic();
+        let sent = self.inner.note_departure();
         let mut classified =
             self.inner.fetch_as_client(Method::GET, request, conditions.clone()).await?;
         let is_slice = request.is_slice(&classified.response);

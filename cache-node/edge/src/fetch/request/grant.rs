@@ -18,6 +18,7 @@ use tokio::sync::Notify;
 
 use super::classified::ClassifiedResponse;
 use super::types::{BaseRequest, FetchRequest, OriginResponse};
+use crate::clock;
 use crate::fetch::FetcherState;
 
 /// How long a permission counts while the origin is unreachable.
@@ -32,6 +33,13 @@ pub(crate) struct HeldPermission {
     pub(crate) once: Vec<Header>,
     /// The response was for this request alone, so no other request may rely on it.
     pub(crate) is_personal: bool,
+}
+
+/// When a request left for the origin. Its response says nothing about later refusals and purges.
+#[derive(Clone, Copy)]
+pub(crate) struct RequestDeparture {
+    at: Instant,
+    fence_position: u64,
 }
 
 /// The authorisation state of one client request, shared by all requests made on its behalf.
@@ -104,18 +112,23 @@ impl FetchRequest {
 }
 
 impl FetcherState {
+    /// Notes the departure of a request, before it is sent.
+    pub(crate) fn note_departure(&self) -> RequestDeparture {
+        RequestDeparture { at: clock::monotonic(), fence_position: self.directory.fence_position() }
+    }
+
     /// Records the origin's response as the client's permission. The request was sent with the
     /// client's own credentials and with `conditions`.
     pub(crate) fn record_permission(
         &self,
         request: &FetchRequest,
         conditions: &HeaderMap,
-        sent: Instant,
+        sent: RequestDeparture,
         response: &OriginResponse,
     ) -> Arc<Permission> {
         let (mut permission, once) =
             Permission::from_response(response.head(), response.source, conditions);
-        permission.fence_position = Some(self.directory.fence_position());
+        permission.fence_position = Some(sent.fence_position);
         let permission = Arc::new(permission);
         let Some(authorization) = &request.authorization else { return permission };
         let mut grant = authorization.grant.lock();
@@ -137,7 +150,7 @@ impl FetcherState {
                     &authorization.claim,
                     &request.headers,
                     &permission,
-                    sent,
+                    sent.at,
                     remembered,
                     period,
                 );
@@ -168,7 +181,7 @@ impl FetcherState {
     pub(crate) fn update_permission(
         &self,
         request: &FetchRequest,
-        sent: Instant,
+        sent: RequestDeparture,
         response: &OriginResponse,
     ) {
         let Some(authorization) = &request.authorization else { return };

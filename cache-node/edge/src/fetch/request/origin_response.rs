@@ -222,7 +222,7 @@ impl FetcherState {
         request: &FetchRequest,
         extra: HeaderMap,
     ) -> Result<OriginResponse> {
-        let sent = clock::monotonic();
+        let sent = self.note_departure();
         let response = self.send(method, false, request, extra).await?;
         self.update_permission(request, sent, &response);
         Ok(response)
