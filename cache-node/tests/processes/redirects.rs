@@ -10,7 +10,8 @@ use std::time::Duration;
 use serde_json::json;
 
 use crate::common::{
-    AfterReply, Client, Cluster, ClusterSetup, Reply, ScriptedOrigin, ScriptedRequest, turn, until,
+    AfterReply, Client, Cluster, ClusterSetup, Reply, ScriptedOrigin, ScriptedRequest, answer,
+    share_cluster, turn, until,
 };
 
 const HOST: &str = "files.test";
@@ -185,4 +186,18 @@ fn content_behind_redirects_is_shared_and_signatures_stay_secret() {
     assert!(!String::from_utf8(metrics).unwrap().contains(SIGNATURE));
     assert!(cluster.stop().success());
     assert!(!any_file_contains(folder.path(), &format!("{SIGNATURE}-")), "a signature is on disk");
+}
+
+#[test]
+fn a_page_that_sets_a_cookie_stays_private_behind_the_origins_own_redirect() {
+    let cluster = share_cluster(2);
+    let origin = ScriptedOrigin::start(|request, out| match request.target.as_str() {
+        "/old" => answer(request, out, 301, "Location: /form", b""),
+        _ => answer(request, out, 200, "Cache-Control: max-age=600\nSet-Cookie: sid=1", b"form"),
+    });
+    let site = cluster.add_site_with(origin.url(), json!({ "follow": ["127.0.0.1"] }));
+    for _ in 0..2 {
+        assert_eq!(site.edge(0).get("/old").unwrap().head.header("set-cookie"), "sid=1");
+    }
+    assert_eq!(origin.requests(), 4);
 }

@@ -4,11 +4,14 @@
 //! Invariants: every request starts at the site's origin, so no signed target is kept or expires
 //! between requests; another host's error text is never forwarded, since it may quote the signed
 //! request. Requests to other hosts use the site's timeouts, slots and metrics.
+//!
+//! The origin's cookies stay in the response until a redirect leaves the origin, since they may make a
+//! page private. Later requests lack the client's cookies, so their responses must not replace those.
 
 use std::sync::Arc;
 
 use futures::stream;
-use http::header::{CACHE_CONTROL, CONTENT_RANGE, CONTENT_TYPE, RANGE};
+use http::header::{CACHE_CONTROL, CONTENT_RANGE, CONTENT_TYPE, RANGE, SET_COOKIE};
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode};
 use shoal_http::caching::freshness::{ExchangeTimes, freshness};
 use shoal_http::caching::ttl_bounds::LifetimeBounds;
@@ -74,6 +77,8 @@ impl OriginClient {
         let mut redirects: Vec<(StatusCode, HeaderMap)> = Vec::new();
         let mut visited = Vec::new();
         let mut linked = None;
+        let mut cookies = Vec::new();
+        let mut has_left_origin = false;
         let mut response = loop {
             let target = destination.target.clone();
             let mut sent = OriginRequest { target, headers: headers.clone(), ..request.copy() };
@@ -82,12 +87,10 @@ impl OriginClient {
                 sent.method = Method::HEAD;
                 sent.headers.remove(RANGE);
             }
-            let response = match &destination.other_host {
-                None => self.send(site, sent).await?,
-                Some(origin) => {
-                    self.send_elsewhere(&site.for_other_host(origin.clone()), sent).await?
-                }
-            };
+            let response = self.send_hop(site, &destination, sent).await?;
+            if !redirects.is_empty() && !has_left_origin {
+                cookies.extend(response.headers.get_all(SET_COOKIE).iter().cloned());
+            }
             let outcome =
                 follow::resolve_redirect(site, &destination, response.status, &response.headers);
             let next = match outcome {
@@ -109,10 +112,8 @@ impl OriginClient {
                 let reason = "redirects that were followed lead in a circle or too far";
                 return Err(bad_redirect(reason.to_owned()));
             }
-            // A path of the origin may be the route to a link host.
-            let link_host = |target| link_routes::route(site, target).map(|(host, _)| host);
-            let changes_host = next.other_host != destination.other_host
-                || link_host(&next.target) != link_host(&destination.target);
+            let changes_host = changes_host(site, &destination, &next);
+            has_left_origin |= changes_host;
             if destination.other_host.is_none() {
                 linked = linked.or_else(|| follow::linked_tag(&response.headers));
                 let policy = Arc::make_mut(&mut request.policy);
@@ -135,7 +136,20 @@ impl OriginClient {
             return Ok(Err(bad_redirect(reason)));
         }
         merge_redirects(site, &request, &redirects, &destination, linked, &mut response);
+        response.headers.extend(cookies.into_iter().map(|cookie| (SET_COOKIE, cookie)));
         Ok(Ok(response))
+    }
+
+    async fn send_hop(
+        &self,
+        site: &Site,
+        destination: &RequestDestination,
+        request: OriginRequest,
+    ) -> OriginResult {
+        match &destination.other_host {
+            None => self.send(site, request).await,
+            Some(host) => self.send_elsewhere(&site.for_other_host(host.clone()), request).await,
+        }
     }
 
     /// Sends a request to another host, to which a redirect leads.
@@ -176,6 +190,12 @@ fn build_denial(site: &Site, method: &Method, message: &str) -> OriginResponse {
         response.body = Box::pin(stream::iter([Ok(text.into())]));
     }
     response
+}
+
+fn changes_host(site: &Site, from: &RequestDestination, to: &RequestDestination) -> bool {
+    // A path of the origin may be the route to a link host.
+    let link_host = |target| link_routes::route(site, target).map(|(host, _)| host);
+    to.other_host != from.other_host || link_host(&to.target) != link_host(&from.target)
 }
 
 /// Makes the final response stand for the original request: records its source, and merges in the
