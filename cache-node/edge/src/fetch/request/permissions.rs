@@ -180,7 +180,11 @@ impl Permissions {
         let Some(scope) = &claim.scope else { return };
         // A missing tag says nothing about the permission for its repository.
         let readers = if status == StatusCode::NOT_FOUND { &[] } else { &scope.readers[..] };
-        for key in readers.iter().chain([&scope.anonymous]).chain(&scope.presence) {
+        // The refusal of a stranger to the repository says nothing about this URL.
+        let is_about_url =
+            readers.is_empty() || readers.iter().any(|key| granted.get(key).is_some());
+        let presence = if is_about_url { scope.presence } else { None };
+        for key in readers.iter().chain([&scope.anonymous]).chain(&presence) {
             granted.remove(key);
         }
     }
@@ -249,6 +253,27 @@ mod tests {
             MINUTE,
         );
         assert!(!has(&permissions, &claim(1, 1), start), "too large");
+    }
+
+    #[test]
+    fn only_the_refusal_of_a_reader_costs_other_readers_a_probe() {
+        let permissions = Permissions::default();
+        let start = clock::monotonic();
+        let digest = permission("docker-content-digest", &format!("sha256:{}", "ab".repeat(32)));
+        for (client, url) in [(1, 5), (2, 1)] {
+            permissions.grant(
+                &claim(client, url),
+                &HeaderMap::new(),
+                &digest,
+                start,
+                MINUTE,
+                MINUTE,
+            );
+        }
+        permissions.revoke(&claim(0, 5), StatusCode::UNAUTHORIZED);
+        assert!(has(&permissions, &claim(2, 5), start));
+        permissions.revoke(&claim(1, 5), StatusCode::FORBIDDEN);
+        assert!(!has(&permissions, &claim(2, 5), start));
     }
 
     #[test]
