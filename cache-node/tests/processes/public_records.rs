@@ -99,6 +99,94 @@ fn a_purge_ends_a_permission_whose_response_is_still_on_its_way() {
 }
 
 #[test]
+fn a_minimum_lifetime_saves_the_probes_of_each_variant_and_referer() {
+    let cluster = share_cluster(2);
+    let origin = ScriptedOrigin::start(|request, out| {
+        let tag = if request.head.contains("language: de") { "de" } else { "en" };
+        let status = if request.head.contains("other.test") { 403 } else { 200 };
+        let lines = format!("ETag: \"{tag}\"\nVary: Accept-Language");
+        answer(request, out, status, &lines, tag.as_bytes())
+    });
+    let keys = json!({ "access": "origin", "ttl": { "min_s": 60 } });
+    let site = cluster.add_site_with(origin.url(), keys);
+    let visit = || {
+        for (header, tag) in [
+            (("accept-language", "de"), "\"de\""),
+            (("accept-language", "en"), "\"en\""),
+            (("referer", "http://own.test/"), "\"en\""),
+        ] {
+            let reply = site.edge(0).request("GET", "/", &[header]).unwrap();
+            assert_eq!((reply.head.status, reply.head.header("etag")), (200, tag));
+        }
+        origin.requests()
+    };
+    let first = visit();
+    assert_eq!(visit(), first);
+    assert_eq!(get_status(&site, "/", &[("referer", "http://other.test/")]), 403);
+}
+
+#[test]
+fn the_first_request_for_a_private_file_reaches_the_origin_once() {
+    let cluster = share_cluster(2);
+    let origin = ScriptedOrigin::start(|request, out| {
+        let tag = if request.target == "/weak" { "ETag: W/\"1\"" } else { "ETag: \"1\"" };
+        if !request.head.contains("bearer") {
+            answer(request, out, 403, "", b"")
+        } else if request.head.contains("range: bytes=0-0") {
+            answer(request, out, 206, &format!("{tag}\nContent-Range: bytes 0-0/7"), b"c")
+        } else {
+            answer(request, out, 200, tag, b"content")
+        }
+    });
+    let site = cluster.add_site_with(origin.url(), json!({ "access": "origin" }));
+    for target in ["/strong", "/weak"] {
+        let before = origin.requests();
+        assert_eq!(get_status(&site, target, USER), 200);
+        assert_eq!(origin.requests(), before + 1, "{target}");
+        assert_eq!(get_status(&site, target, &[]), 403);
+    }
+}
+
+#[test]
+fn refused_clients_at_the_head_of_a_crowd_cause_no_further_downloads() {
+    const FILES: usize = 12;
+    let cluster = share_cluster(3);
+    let downloads = Arc::new(AtomicU16::new(0));
+    let counted = Arc::clone(&downloads);
+    let origin = ScriptedOrigin::start(move |request, out| {
+        let lines = "ETag: \"1\"\nCache-Control: max-age=600";
+        if !request.head.contains("bearer user") {
+            sleep(Duration::from_millis(500));
+            answer(request, out, 403, "", b"")
+        } else if request.head.contains("range: bytes=0-0") {
+            answer(request, out, 206, &format!("{lines}\nContent-Range: bytes 0-0/7"), b"c")
+        } else {
+            counted.fetch_add(1, Ordering::Relaxed);
+            sleep(Duration::from_millis(100));
+            answer(request, out, 200, lines, b"content")
+        }
+    });
+    let site = &cluster.add_site_with(origin.url(), json!({ "access": "origin" }));
+    for file in 0..FILES {
+        std::thread::scope(|scope| {
+            for (kind, clients, expected) in [("stranger", 0..3, 403), ("user", 3..9, 200)] {
+                for client in clients {
+                    scope.spawn(move || {
+                        let token = format!("Bearer {kind}{client}");
+                        let headers = [("authorization", token.as_str())];
+                        let reply =
+                            site.edge(client.min(2)).request("GET", &format!("/{file}"), &headers);
+                        assert_eq!(reply.unwrap().head.status, expected);
+                    });
+                }
+                sleep(Duration::from_millis(100));
+            }
+        });
+    }
+    assert_eq!(usize::from(downloads.load(Ordering::Relaxed)), FILES);
+}
+
+#[test]
 fn a_purge_by_tag_ends_the_records_of_its_content_only() {
     let cluster = share_cluster(2);
     let (origin, guest_status) = start_origin();

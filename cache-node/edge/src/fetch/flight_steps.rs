@@ -14,6 +14,7 @@ use shoal_base::backoff::Backoff;
 use shoal_proto::wire::v1::follow_failed::Reason;
 
 use super::flights::end::FlightEnd;
+use super::flights::flight::FlightOutcome;
 use super::flights::holders::{ObjectHolders, RemoteFill};
 use super::flights::job::{FlightJob, FlightPurpose, FlightStep};
 use super::heap::on_heap;
@@ -201,6 +202,13 @@ impl<'a> FlightDriver<'a> {
                 self.job.checked_position = fence_position;
                 self.job.entry.ended(Reason::Gone, "this node pulls the object from its holders");
                 ObjectHolders::new(&head, holders).map_or(FlightStep::NextSource, FlightStep::Pull)
+            }
+            // A client that the origin may refuse must not become the next filler.
+            AcquireOutcome::Follow { .. }
+                if self.job.request.lacks_permission() && self.job.live.is_none() =>
+            {
+                let end = FlightEnd::new(FlightOutcome::Retry);
+                end.notify_followers(Reason::Gone, "its client needs a probe").into_step()
             }
             AcquireOutcome::Follow { lease, filler, .. } => {
                 self.job.entry.ended(Reason::Gone, "this node follows another's fill");

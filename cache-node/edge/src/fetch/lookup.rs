@@ -97,7 +97,7 @@ fn look_for_demanded_version(found: FoundObject, request: &FetchRequest) -> Read
     let Some(grant) = request.grant() else { return ReadState::Pass };
     if request.policy.digest.is_some() || request.has_signed_conditions() {
         ReadState::Pass
-    } else if grant.basis == PermissionBasis::Remembered {
+    } else if grant.basis.is_renewable() {
         ReadState::Probe
     } else if request.origin_confirmed_other_version(&parts::whole(found.head())) {
         ReadState::Answered(LookupResult::Object(found))
@@ -171,6 +171,9 @@ impl Fetcher {
                 }
                 ReadState::Join if is_fallback && !has_outage_grant => {
                     return Err(FetchError::NotCached);
+                }
+                ReadState::Join if joined.is_some() && request.lacks_permission() => {
+                    ReadState::Probe
                 }
                 ReadState::LookUp => {
                     let stored = self.find_stored_or_lent(request).await;
@@ -257,7 +260,7 @@ impl Fetcher {
         if request.variant_of.is_some()
             && request.locator.is_some()
             && request.part().is_none()
-            && request.grant().is_some_and(|it| it.basis == PermissionBasis::Remembered)
+            && request.grant().is_some_and(|it| it.basis.is_renewable())
         {
             return Err(FetchError::OtherVersion { origin: request.site.origin() });
         }

@@ -49,10 +49,19 @@ pub struct Permission {
 pub enum PermissionBasis {
     /// For this request.
     Current,
+    /// Within `ttl.min_s`, to a client without credentials. It also suffices for content without a lifetime.
+    Recent,
     /// Within `rights.remember_s`.
     Remembered,
     /// Earlier; the site accepts that while the origin is unavailable.
     Outage,
+}
+
+impl PermissionBasis {
+    /// Whether a probe follows if the permission does not suffice.
+    pub fn is_renewable(self) -> bool {
+        matches!(self, Self::Recent | Self::Remembered)
+    }
 }
 
 /// Whether a client may get a stored response.
@@ -96,6 +105,7 @@ pub fn may_serve(
     let needs_probe = may_have_moved || is_confirmed_per_use(&stored.freshness);
     match basis {
         PermissionBasis::Remembered if !is_named || needs_probe => AccessDecision::Probe,
+        PermissionBasis::Recent if !is_named || may_have_moved => AccessDecision::Probe,
         _ if is_named => AccessDecision::Serve,
         _ => AccessDecision::OtherBytes,
     }

@@ -54,7 +54,7 @@ impl RuleViolation {
     }
 }
 
-const RULES: [fn(&RunHistory) -> Vec<RuleViolation>; 26] = [
+const RULES: [fn(&RunHistory) -> Vec<RuleViolation>; 27] = [
     markers::check_markers,
     responses::check_responses,
     tags::check_tags,
@@ -63,6 +63,7 @@ const RULES: [fn(&RunHistory) -> Vec<RuleViolation>; 26] = [
     secrets::check_site_credentials,
     secrets::check_secrets_at_clients,
     secrets::check_user_headers,
+    sharing::check_first_request,
     sharing::check_single_transfer,
     sharing::check_remembered_permissions,
     failures::check_copies_outlast_failures,

@@ -13,7 +13,7 @@ use crate::content::Edition;
 use crate::history::{ClientExchange, HostExchange, RunHistory};
 use crate::scenario::{
     CredentialLocation, Delivery, Denial, Extra, MockHost, Quirk, Trouble, UpstreamChange,
-    UpstreamKind, User, Validator,
+    UpstreamKind, User, Validator, Visit,
 };
 
 /// A lifetime that no run outlasts.
@@ -251,6 +251,29 @@ pub(super) fn check_single_transfer(history: &RunHistory) -> Vec<RuleViolation> 
         }
     }
     violations
+}
+
+/// The first download of a private file is one request, as it is without a cache. The manual exempts
+/// the sites that must learn from a probe what to fetch.
+pub(super) fn check_first_request(history: &RunHistory) -> Vec<RuleViolation> {
+    let scenario = &history.world.scenario;
+    let events = &history.events;
+    let Some(first) = events.clients.iter().min_by_key(|it| it.sent) else { return Vec::new() };
+    let Visit { user, resource, node, .. } = first.visit;
+    let exemptions =
+        ["preset", "follow", "credentials", "digests", "model_hub", "registries", "parts"];
+    let applies = SiteRules(&history.site).origin_authorises()
+        && !exemptions.iter().any(|key| scenario.sets(key))
+        && first.visit == Visit::plain(user, resource, node)
+        && first.response.status == 200
+        && first.response.reports("detail=origin")
+        && events.clients.iter().filter(|it| it.sent <= first.done).count() == 1
+        && events.hosts.iter().all(|it| it.at >= first.sent)
+        && must_be_shared(history, resource, first.done);
+    if !applies || events.hosts.iter().filter(|it| it.at <= first.done).count() <= 1 {
+        return Vec::new();
+    }
+    vec![RuleViolation::unless_overloaded("a first request is sent twice", first.to_string())]
 }
 
 /// A client that repeats its request at the same node causes no origin request, even if a harmless

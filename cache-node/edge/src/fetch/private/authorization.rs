@@ -17,7 +17,7 @@ use shoal_http::caching::conditional::merge_not_modified;
 use shoal_http::caching::freshness::{freshness, is_confirmed_per_use};
 use shoal_http::config::access::OutagePolicy;
 use shoal_http::message::hop;
-use shoal_http::rights::public::{EARLIER_PERMISSION_S, PublicRecord};
+use shoal_http::rights::public::{EARLIER_PERMISSION_S, PublicRecord, fresh_period_ms};
 use shoal_http::rights::{
     AccessClaim, AuthProbe, ClaimedRequest, Permission, PermissionBasis, ProbeResult, shared_basis,
 };
@@ -62,9 +62,16 @@ impl Authorization {
         if request.is_from_node {
             claim = claim.for_node();
         }
-        let period = Duration::from_secs(site.rights.remember_s);
         let arrived = clock::monotonic();
-        let remembered = inner.permissions.find(&claim, headers, policy, period, arrived);
+        let find = |period| inner.permissions.find(&claim, headers, policy, period, arrived);
+        let remembered = find(Duration::from_secs(site.rights.remember_s));
+        let min_lifetime = Duration::from_millis(fresh_period_ms(site));
+        let is_recent = remembered.is_some()
+            && !min_lifetime.is_zero()
+            && request.user().is_none()
+            && !site.identity.is_signed(request.own_target())
+            && find(min_lifetime) == remembered;
+        let basis = if is_recent { PermissionBasis::Recent } else { PermissionBasis::Remembered };
         let this = Self {
             claim,
             arrived,
@@ -72,7 +79,7 @@ impl Authorization {
             probe_response: Mutex::default(),
             refused: Notify::new(),
         };
-        this.set_permission(remembered, PermissionBasis::Remembered);
+        this.set_permission(remembered, basis);
         this
     }
 }

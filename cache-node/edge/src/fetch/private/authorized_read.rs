@@ -4,6 +4,9 @@
 //! covers it. Otherwise the permission is renewed or the outdated object is replaced. As a last
 //! resort, the request is passed to the origin.
 //!
+//! The first request for a URL needs no probe, since the response to its own fill is its permission.
+//! Clients that arrive during that fill are probed as usual, so the content leaves the origin once.
+//!
 //! Invariant: every object, whether stored, growing or from a peer, is returned through
 //! [`FetchRequest::release`].
 
@@ -14,8 +17,10 @@ use http::header::SET_COOKIE;
 use shoal_http::caching::serve;
 use shoal_http::config::options::SetCookie;
 use shoal_http::keys::key::{object_key, redirected_key};
+use shoal_http::rewrite::follow;
 use shoal_http::rights::public::outage_period_ms;
 use shoal_http::rights::{AccessDecision, ContentLocator, Permission, PermissionBasis};
+use shoal_http::upstream::ProbeMethod;
 use shoal_proto::{ManifestId, ObjectHead};
 
 use crate::fetch::Fetcher;
@@ -62,6 +67,16 @@ impl FetchRequest {
         }
         object.head = Arc::new(permission.head(&self.policy, &object.head, once));
         Ok(object)
+    }
+
+    /// Whether the fill for this request is the client's own request, under a key that is known in advance.
+    fn is_own_fill(&self) -> bool {
+        self.method == Method::GET
+            && self.conditions.is_empty()
+            && self.policy.probe == ProbeMethod::Range
+            && self.policy.digest_group.is_none()
+            && !follow::is_enabled(&self.site)
+            && !(self.is_from_node || self.fills_as_site() || self.has_signed_conditions())
     }
 
     /// The same request, with a key derived from the content's locator.
@@ -116,6 +131,9 @@ impl Fetcher {
         request: &FetchRequest,
         authorization: &Authorization,
     ) -> Result<Option<Fetched>> {
+        if let Some(fetched) = on_heap(|| self.read_as_first_client(request)).await? {
+            return Ok(Some(fetched));
+        }
         // A prefetch must leave a record for outages, which only a current permission gives.
         let needs_record = request.is_from_node && outage_period_ms(&request.site).is_some();
         let mut needs_probe = needs_record || authorization.grant().is_none();
@@ -154,6 +172,35 @@ impl Fetcher {
                 Fetched::Object(found.with_body(&self.inner, request.clone(), true)),
             ),
         })
+    }
+
+    /// Fetches a URL that no node has, without a probe. `None` if the request needs one after all.
+    async fn read_as_first_client(&self, request: &FetchRequest) -> Result<Option<Fetched>> {
+        if request.grant().is_some()
+            || !request.is_own_fill()
+            || self.inner.flights.has(&request.key)
+            || self.is_known(&request.site, request.key).await
+        {
+            return Ok(None);
+        }
+        let fetched =
+            self.read_or_give_up(FetchRequest { skips_probe: true, ..request.clone() }).await?;
+        Ok(fetched.and_then(|fetched| release_if_permitted(request, fetched)))
+    }
+
+    /// Reads as at any other site. `None` if only a further request to the origin can help.
+    async fn read_or_give_up(&self, mut request: FetchRequest) -> Result<Option<Fetched>> {
+        let may_ask_origin = !request.client.only_if_cached;
+        // A fill is a `GET`, for which the credentials of a `HEAD` may not be valid.
+        request.client.only_if_cached |= request.method == Method::HEAD;
+        match self.read(request).await {
+            Err(FetchError::NotCached) if may_ask_origin => Ok(None),
+            // These errors may be specific to the client whose fill this request waited for.
+            Err(
+                FetchError::OtherVersion { .. } | FetchError::Origin(OriginError::Malformed { .. }),
+            ) => Ok(None),
+            read => read.map(Some),
+        }
     }
 
     /// Reads under a permission that the origin gave to an earlier request. If this node has
@@ -198,31 +245,24 @@ impl Fetcher {
         let mut read =
             request.with_locator(&self.inner.secret, grant.permission.locator(&request.policy));
         read.avoid = avoid;
-        // A fill is a `GET`, for which the credentials of a `HEAD` may not be valid.
-        read.client.only_if_cached |= request.method == Method::HEAD;
-        let unserved =
-            if grant.basis == PermissionBasis::Remembered { Retry::Probe } else { Retry::Origin };
-        let object = match self.read(read.clone()).await {
-            Ok(Fetched::Object(object)) => object,
-            Ok(passed) => return Ok(Ok(passed)),
-            Err(FetchError::NotCached) if !request.client.only_if_cached => {
-                return Ok(Err(unserved));
-            }
-            // These errors may be specific to the client whose fill this request waited for.
-            Err(
-                FetchError::OtherVersion { .. } | FetchError::Origin(OriginError::Malformed { .. }),
-            ) => {
-                return Ok(Err(unserved));
-            }
-            Err(error) => return Err(error),
+        let object = match self.read_or_give_up(read.clone()).await? {
+            Some(Fetched::Object(object)) => object,
+            Some(passed) => return Ok(Ok(passed)),
+            None if grant.basis.is_renewable() => return Ok(Err(Retry::Probe)),
+            None => return Ok(Err(Retry::Origin)),
         };
         let head = Arc::clone(&object.head);
         if self.inner.is_permission_purged(&read, &head) {
             return Ok(Err(Retry::Probe));
         }
+        // A record names only one variant of its URL, so another one need not be outdated.
+        let may_name_other_variant = grant.basis == PermissionBasis::Outage
+            && request.fallback.is_none()
+            && head.header("vary").is_some();
         Ok(match read.release(object) {
             Ok(object) => Ok(Fetched::Object(object)),
             Err(AccessDecision::Probe) => Err(Retry::Probe),
+            Err(_) if may_name_other_variant => Err(Retry::Probe),
             Err(_) if request.policy.digest.is_some() => Err(Retry::Origin),
             Err(_) => Err(self.find_manifest(&head).await.map_or(Retry::Origin, Retry::Avoid)),
         })

@@ -87,6 +87,11 @@ impl FetchRequest {
         self.authorization.as_ref()?.grant()
     }
 
+    /// Whether the request has skipped its probe, and the origin has not accepted its client since.
+    pub(crate) fn lacks_permission(&self) -> bool {
+        self.skips_probe && self.authorization.as_ref().is_some_and(|it| it.grant().is_none())
+    }
+
     /// Takes the probe's response, if it has the body that the client wants.
     pub(crate) fn take_probe_response(&self) -> Option<ClassifiedResponse> {
         let authorization = self.authorization.as_ref()?;

@@ -88,6 +88,8 @@ pub struct FetchRequest {
     pub(crate) locator: Option<ContentLocator>,
     /// The request only asks for a permission.
     pub(crate) is_probe: bool,
+    /// The client has no permission yet, and expects one from the response to its own fill.
+    pub(crate) skips_probe: bool,
     /// Why this request reads a fallback instead of contacting the origin. Such a request accepts a
     /// copy within `stale-if-error` immediately, and is never forwarded.
     pub(crate) fallback: Option<StaleReason>,
@@ -161,6 +163,7 @@ impl FetchRequest {
             authorization: None,
             locator: None,
             is_probe: false,
+            skips_probe: false,
             fallback: None,
             signed_range: None,
             priority: PrioritySource::default(),

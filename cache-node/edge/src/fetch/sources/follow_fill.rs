@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures::StreamExt;
 use shoal_http::caching::serve;
+use shoal_http::rights::PermissionBasis;
 use shoal_proto::wire::v1::follow_failed::Reason;
 use shoal_proto::{LeaseId, ObjectHead};
 use shoal_swarm::{FOLLOWED_WHOLE_CHUNKS, FillEvent, GatherError, Live};
@@ -197,7 +198,10 @@ impl<'a> FillFollower<'a> {
     fn should_retry_home(&mut self, lease: LeaseId) -> bool {
         let (first, count) = self.unshared.0.get_or_insert((lease, 0));
         *count += 1;
-        *first == lease
+        // The origin has shown the content to this client, so it has only refused the others.
+        let is_permitted =
+            self.job.request.grant().is_some_and(|it| it.basis == PermissionBasis::Current);
+        (*first == lease || is_permitted)
             && *count <= UNSHARED_RETRIES_MAX
             && !self.job.must_confirm
             && self.job.live.is_none()
