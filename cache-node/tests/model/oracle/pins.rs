@@ -4,10 +4,9 @@
 
 use super::RuleViolation;
 use super::reference::{forward_request, list_outcomes, strip_credentials};
-use super::site::SiteRules;
 use super::tests::{HistoryBuilder, NO_VIOLATIONS};
 use crate::history::RunHistory;
-use crate::scenario::{Quirk, Step, Trouble, UpstreamChange, User};
+use crate::scenario::{Step, Trouble, UpstreamChange, User};
 use crate::wire::{WireRequest, WireResponse, path_in};
 
 const DISCLOSES: &str = "a pin discloses content";
@@ -17,19 +16,6 @@ const HIDES: &str = "an outage hides pinned content";
 pub(super) fn serves_pins_to_guests(history: &RunHistory) -> bool {
     let unreachable = history.site["rights"]["unreachable"].as_str().unwrap_or("refuse");
     history.site["access"] != "origin" || unreachable != "refuse"
-}
-
-/// Whether a pin holds a response that guests must not get: one that began another client's session, or
-/// the page of the site's own account.
-fn holds_personal_response(history: &RunHistory, resource: usize) -> bool {
-    let site = SiteRules(&history.site);
-    let scenario = &history.world.scenario;
-    let resource = &scenario.resources[resource];
-    let is_verified =
-        site.has_digests() && (resource.names_its_digest() || resource.has(Quirk::DockerDigest));
-    let begins_session = resource.has(Quirk::SetsCookie) && !site.strips_cookies() && !is_verified;
-    let is_of_account = resource.has(Quirk::Personal) && scenario.sets("credentials.secret");
-    site.origin_authorises() && (begins_session || is_of_account)
 }
 
 /// During an outage, a client gets no content that the origin withholds from it. If the site's rules
@@ -63,7 +49,6 @@ pub(super) fn check_pins(history: &RunHistory) -> Vec<RuleViolation> {
             && events.pinned.contains(&resource)
             && world.scenario.readers[world.scenario.resources[resource].group].contains(&user)
             && serves_guests
-            && !holds_personal_response(history, resource)
             && list(&request).iter().any(|it| it.exact.status == 200 && it.whole.edition.is_some())
         {
             violations.push(RuleViolation::unless_overloaded(HIDES, client.to_string()));
