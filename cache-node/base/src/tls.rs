@@ -10,6 +10,7 @@
 //!
 //! | file | purpose |
 //! |---|---|
+//! | `acceptor` | the server's side of a handshake |
 //! | `chain` | PURE: joins a private key with its certificate chain |
 //! | `check` | PURE: finds reasons why other members would refuse an identity |
 //! | `connections` | ends the connections that a replaced CA no longer covers |
@@ -21,6 +22,7 @@
 //! | `served_files` | finds and reads the certificates that such clients get |
 //! | `sni` | PURE: selects a certificate by host name |
 
+mod acceptor;
 mod chain;
 mod check;
 mod connections;
@@ -36,13 +38,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::CryptoProvider;
+use rustls::crypto::ring::{self, kx_group};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
-use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::{CertificateDer, ServerName};
-use tokio_rustls::{TlsAcceptor, TlsConnector};
+use tokio_rustls::TlsConnector;
 
+pub use acceptor::TlsAcceptor;
 pub use chain::{ChainFault, certify_key};
 pub use check::{find_issuing_fault, format_validity};
 pub use connections::MemberSocket;
@@ -136,7 +140,7 @@ struct LoadedIdentity {
     /// Counts the accepted sets of files.
     generation: u64,
     pem: Pem,
-    server: ServerConfig,
+    server: TlsAcceptor,
     client: ClientConfig,
     verifier: Arc<dyn ClientCertVerifier>,
 }
@@ -167,12 +171,11 @@ impl Pem {
         let key = self.key.private_key().map_err(IdentityError::for_key(KEY))?;
         let callers = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider());
         let verifier = callers.build().map_err(|_| self.invalid_ca())?;
-        let server = ServerConfig::builder_with_provider(provider())
-            .with_safe_default_protocol_versions()
-            .map_err(unusable)?
-            .with_client_cert_verifier(verifier.clone())
-            .with_single_cert(chain.clone(), key.clone_key())
-            .map_err(unusable)?;
+        let server = TlsAcceptor::new(|builder| {
+            let builder = builder.with_client_cert_verifier(verifier.clone());
+            builder.with_single_cert(chain.clone(), key.clone_key())
+        });
+        let server = server.map_err(unusable)?;
         let client = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
             .map_err(unusable)?
@@ -231,9 +234,7 @@ impl MemberIdentity {
     /// Returns an acceptor for connections that offer one of `protocols`, which are in order of
     /// preference, and present a certificate from the cluster's CA.
     pub(crate) fn acceptor(&self, protocols: &[&[u8]]) -> TlsAcceptor {
-        let mut config = self.current.get().server.clone();
-        config.alpn_protocols = protocols.iter().map(|name| name.to_vec()).collect();
-        Arc::new(config).into()
+        self.current.get().server.with_protocols(protocols)
     }
 
     /// Returns a connector to other members. The expected name is given with each connection.
@@ -317,10 +318,11 @@ impl Security {
     }
 }
 
-/// The ciphers of every TLS connection.
+/// The ciphers of every TLS connection. As a client, Shoal prefers the key exchange that browsers use.
 #[expect(deprecated, reason = "the provider with post-quantum algorithms needs another C library")]
 pub fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
+    let kx_groups = vec![kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1];
+    Arc::new(CryptoProvider { kx_groups, ..ring::default_provider() })
 }
 
 /// Makes [`provider`] the default of libraries that configure TLS themselves, unless there is one.

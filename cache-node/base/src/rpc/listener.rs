@@ -135,9 +135,9 @@ impl Acceptor {
         let peer = stream.peer_addr();
         let stream = MemberSocket::new(stream, self.member.generation());
         let of_lanes = self.lanes.as_ref().map_or(&[][..], |lanes| lanes.protocols());
-        let handshake = self.member.acceptor(&[of_lanes, &[HTTP2]].concat()).accept(stream);
+        let acceptor = self.member.acceptor(&[of_lanes, &[HTTP2]].concat());
         let deadline = Duration::from_millis(HANDSHAKE_MS);
-        let secured = tokio::time::timeout(deadline, handshake).await;
+        let secured = tokio::time::timeout(deadline, acceptor.accept(stream)).await;
         let mut stream = match secured.map_err(io::Error::other).flatten() {
             Ok(stream) => stream,
             Err(error) => {

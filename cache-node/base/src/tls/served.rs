@@ -15,18 +15,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rustls::ServerConfig;
 use rustls::crypto::ring::Ticketer;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use tokio_rustls::TlsAcceptor;
 
 use super::pairing::{PairedFiles, pair_files};
 use super::served_files::{
     CertificateFiles, DirectoryFiles, ServedCertificate, ServedError, list_entries, read_directory,
 };
 use super::sni::CertificateSet;
-use super::{HTTP2, provider};
+use super::{HTTP2, TlsAcceptor};
 use crate::clock;
 use crate::current::Current;
 
@@ -47,7 +45,7 @@ pub struct ServedTls {
     /// The directory's last content and its result, so that unchanged keys are not parsed again.
     scanned: Mutex<(DirectoryFiles, PairedFiles)>,
     resolver: Arc<CertificateResolver>,
-    config: Arc<ServerConfig>,
+    acceptor: TlsAcceptor,
 }
 
 /// Gives each handshake a certificate of the current set.
@@ -111,24 +109,25 @@ impl ServedTls {
         }
         let set = CertificateSet::new(default, paired.listed.clone());
         let resolver = Arc::new(CertificateResolver(set.into()));
-        let builder = ServerConfig::builder_with_provider(provider())
-            .with_protocol_versions(&[&rustls::version::TLS13, &rustls::version::TLS12])
-            .map_err(|error| ServedError(format!("TLS is not available: {error}")))?;
-        let mut config = builder.with_no_client_auth().with_cert_resolver(resolver.clone());
-        config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
-        config.ticketer = Ticketer::new()
+        let ticketer = Ticketer::new()
             .map_err(|error| ServedError(format!("TLS tickets are not available: {error}")))?;
+        let acceptor = TlsAcceptor::new(|builder| {
+            let mut config = builder.with_no_client_auth().with_cert_resolver(resolver.clone());
+            config.ticketer = Arc::clone(&ticketer);
+            Ok(config)
+        })
+        .map_err(|error| ServedError(format!("TLS is not available: {error}")))?;
         Ok(Self {
             directory: directory.map(Path::to_owned),
             scanned: Mutex::new((files, paired)),
             resolver,
-            config: Arc::new(config),
+            acceptor: acceptor.with_protocols(protocols),
         })
     }
 
     /// The acceptor for a new connection.
     pub fn acceptor(&self) -> TlsAcceptor {
-        Arc::clone(&self.config).into()
+        self.acceptor.clone()
     }
 
     /// The validity of the certificate in use that most needs renewal, in Unix seconds.
@@ -206,7 +205,62 @@ fn rank_renewal((from_s, to_s): (i64, i64), now_s: i64) -> (bool, i64) {
 
 #[cfg(test)]
 mod tests {
+    use rustls::NamedGroup::{X25519, secp256r1, secp384r1};
+    use rustls::crypto::CryptoProvider;
+    use rustls::version::{TLS12, TLS13};
+    use rustls::{ClientConfig, HandshakeKind, NamedGroup, RootCertStore};
+    use tokio_rustls::TlsConnector;
+
     use super::*;
+    use crate::tls::provider;
+
+    /// Asserts that a client with this `provider` agrees on `group`, without a second greeting.
+    async fn assert_key_exchange(provider: Arc<CryptoProvider>, group: NamedGroup) {
+        let folder = tempfile::tempdir().unwrap();
+        let [cert, key] = ["cert.pem", "key.pem"].map(|name| folder.path().join(name));
+        let made = rcgen::generate_simple_self_signed(["a.test".to_owned()]).unwrap();
+        std::fs::write(&cert, made.cert.pem()).unwrap();
+        std::fs::write(&key, made.signing_key.serialize_pem()).unwrap();
+        let acceptor = ServedTls::load(&cert, &key).unwrap().acceptor();
+        let mut roots = RootCertStore::empty();
+        roots.add(made.cert.der().clone()).unwrap();
+        for version in [&TLS13, &TLS12] {
+            let client = ClientConfig::builder_with_provider(Arc::clone(&provider))
+                .with_protocol_versions(&[version])
+                .unwrap()
+                .with_root_certificates(roots.clone())
+                .with_no_client_auth();
+            let (near, far) = tokio::io::duplex(1 << 16);
+            let connecting =
+                TlsConnector::from(Arc::new(client)).connect("a.test".try_into().unwrap(), near);
+            let (near, _far) = tokio::try_join!(connecting, acceptor.accept(far)).unwrap();
+            let (_, session) = near.get_ref();
+            let agreed = session.negotiated_key_exchange_group().map(|it| it.name());
+            let expected = (Some(group), Some(HandshakeKind::Full));
+            assert_eq!((agreed, session.handshake_kind()), expected, "{version:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_client_gets_its_first_choice_of_key_exchange() {
+        let supported = provider();
+        let find = |name| *supported.kx_groups.iter().find(|it| it.name() == name).unwrap();
+        for offered in [
+            &[X25519, secp256r1, secp384r1][..],
+            &[secp256r1, secp384r1],
+            &[secp384r1, X25519],
+            &[secp384r1],
+        ] {
+            let kx_groups = offered.iter().copied().map(find).collect();
+            let client = CryptoProvider { kx_groups, ..CryptoProvider::clone(&supported) };
+            assert_key_exchange(Arc::new(client), offered[0]).await;
+        }
+    }
+
+    #[tokio::test]
+    async fn shoal_as_a_client_prefers_the_cheapest_key_exchange() {
+        assert_key_exchange(provider(), X25519).await;
+    }
 
     #[test]
     fn a_fresh_short_certificate_does_not_hide_an_ending_one() {

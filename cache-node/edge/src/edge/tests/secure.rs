@@ -265,7 +265,8 @@ async fn a_session_resumes_after_many_other_clients() {
 async fn is_resumed(client: &TlsConnector, tls: &EdgeTls) -> bool {
     let (near, far) = tokio::io::duplex(64 * 1024);
     let connecting = client.connect(ServerName::try_from("a.test").unwrap(), near);
-    let both = futures::future::try_join(connecting, tls.acceptor().accept(far));
+    let acceptor = tls.acceptor();
+    let both = futures::future::try_join(connecting, acceptor.accept(far));
     let (mut near, mut far) = both.await.unwrap();
     far.write_all(b"a").await.unwrap();
     far.flush().await.unwrap();
