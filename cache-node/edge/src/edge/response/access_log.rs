@@ -6,7 +6,6 @@
 //! always one line, whatever the client sent.
 
 use std::borrow::Cow;
-use std::fmt;
 use std::io::{self, Write};
 use std::net::IpAddr;
 use std::path::Path;
@@ -16,7 +15,6 @@ use std::time::{Duration, Instant};
 use http::header::{HOST, REFERER, USER_AGENT};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version};
 use prometheus::IntCounter;
-use serde::Serialize;
 use shoal_http::message::date;
 use shoal_http::site::{Site, Sites};
 use shoal_http::uri::redact::{redact_authority, redact_quoted, redact_target};
@@ -102,24 +100,18 @@ pub(crate) struct AccessEntry {
     pub(crate) whole: bool,
 }
 
-/// The members of a line in the JSON format. `json!` would first build a map, which takes as long as
-/// the rest of a hit.
-#[derive(Serialize)]
-struct JsonAccessLine<'a> {
-    bytes: u64,
-    cache: &'a str,
-    client: Option<IpAddr>,
-    first_byte_ms: f64,
-    host: &'a str,
-    method: &'a str,
-    request_id: Option<&'a str>,
-    status: u16,
-    target: &'a str,
-    tier: &'a str,
-    time_ms: u64,
-    took_ms: f64,
-    version: fmt::Arguments<'a>,
-    whole: bool,
+/// Appends a JSON object to a line. Its names are copied as they are: a serialiser would check each
+/// one for characters to escape, in every line.
+macro_rules! write_object {
+    ($line:ident, $first:literal: $value:expr, $($name:literal: $further:expr,)*) => {
+        $line.extend_from_slice(concat!("{\"", $first, "\":").as_bytes());
+        serde_json::to_writer(&mut *$line, &$value)?;
+        $(
+            $line.extend_from_slice(concat!(",\"", $name, "\":").as_bytes());
+            serde_json::to_writer(&mut *$line, &$further)?;
+        )*
+        $line.push(b'}');
+    };
 }
 
 impl AccessEntry {
@@ -144,23 +136,24 @@ impl AccessEntry {
 
     fn write_json(&self, line: &mut Vec<u8>, client: Option<IpAddr>) -> io::Result<()> {
         let cache = self.cache.as_ref().map(read_text).unwrap_or_default();
-        let members = JsonAccessLine {
-            bytes: self.bytes,
-            cache: &redact_quoted(&cache, &[]),
-            client,
-            first_byte_ms: self.first_byte_ms,
-            host: &self.host,
-            method: self.method.as_str(),
-            request_id: self.request_id.as_ref().and_then(|id| id.to_str().ok()),
-            status: self.status.as_u16(),
-            target: &self.target,
-            tier: self.tier,
-            time_ms: self.at_ms,
-            took_ms: self.took_ms,
-            version: format_args!("{:?}", self.version),
-            whole: self.whole,
-        };
-        Ok(serde_json::to_writer(line, &members)?)
+        write_object! {
+            line,
+            "bytes": self.bytes,
+            "cache": redact_quoted(&cache, &[]),
+            "client": client,
+            "first_byte_ms": self.first_byte_ms,
+            "host": self.host,
+            "method": self.method.as_str(),
+            "request_id": self.request_id.as_ref().and_then(|id| id.to_str().ok()),
+            "status": self.status.as_u16(),
+            "target": self.target,
+            "tier": self.tier,
+            "time_ms": self.at_ms,
+            "took_ms": self.took_ms,
+            "version": format_args!("{:?}", self.version),
+            "whole": self.whole,
+        }
+        Ok(())
     }
 
     fn write_common(&self, line: &mut Vec<u8>, client: Option<IpAddr>) -> io::Result<()> {
