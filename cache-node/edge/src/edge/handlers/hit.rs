@@ -14,10 +14,9 @@ use bytes::Bytes;
 use http::header::{
     HeaderName, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_UNMODIFIED_SINCE, RANGE,
 };
-use http::{HeaderMap, Method};
+use http::{HeaderMap, HeaderValue, Method};
 use parking_lot::RwLock;
 use shoal_http::caching::compression;
-use shoal_http::message::chain::ChainId;
 use shoal_http::site::Site;
 use shoal_http::upstream::{denials, ollama};
 use shoal_proto::ObjectHead;
@@ -25,11 +24,13 @@ use shoal_proto::ObjectHead;
 use super::cut_downloads;
 use crate::clock;
 use crate::edge::Edge;
+use crate::edge::request::request_trace::RequestTrace;
 use crate::edge::request::settled::{CacheRequest, RequestParts};
 use crate::edge::response::filters;
 use crate::edge::response::respond::{self, Reply, SerializedHead};
 use crate::fetch::{FetchedObject, Hit, HitQuery};
 use crate::metrics::ResponseSource;
+use crate::trace::REQUEST_ID;
 
 /// With one of these headers, the response may differ from the whole object.
 pub(crate) const CONDITIONS: [HeaderName; 5] =
@@ -43,18 +44,25 @@ pub(crate) fn reply<'a>(
     let RequestParts { site, method, headers, .. } = request;
     let now_ms = clock::unix_ms();
     let hit = find(edge, request, now_ms)?;
-    let length = hit.manifest().head().length.unwrap_or(0);
-    if cut_downloads::find_requested_rest(headers, length).is_some() {
+    let head = hit.manifest().head();
+    if wants_all(headers)
+        && let Some(cached) = hit.note(|_| CachedHeaders::default())
+    {
+        let headers = cached.headers.get(site, describe_hit(head, hit.source(), now_ms), || {
+            let mut headers =
+                respond::hit_headers(site, request.front(), head, hit.source(), now_ms);
+            if RequestTrace::is_id_always_sent(edge) {
+                // A copy has no spare room, so adding the id would move all its headers.
+                headers.insert(REQUEST_ID, HeaderValue::from_static(""));
+            }
+            headers
+        });
+        return Ok(respond::whole(Arc::clone(site), method, &hit, headers));
+    }
+    if cut_downloads::find_requested_rest(headers, head.length.unwrap_or(0)).is_some() {
         return Err(None);
     }
-    let cached = if wants_all(headers) { hit.note(|_| CachedHeaders::default()) } else { None };
-    let reply = match cached {
-        Some(composed) => {
-            let headers = composed.headers(hit.manifest().head(), hit.source(), now_ms);
-            respond::whole(method, &hit, headers)
-        }
-        None => respond::object(site, method, headers, FetchedObject::from(hit), now_ms),
-    };
+    let reply = respond::object(site, method, headers, FetchedObject::from(hit), now_ms);
     Ok(reply.filtered(Arc::clone(site), request.front()))
 }
 
@@ -74,9 +82,14 @@ pub(crate) fn serialized_response(
     }
     let now_ms = clock::unix_ms();
     let hit = find(edge, request, now_ms).ok()?;
-    let head =
-        hit.note(|_| CachedHeaders::default())?.text(request, &hit, edge.chain_id, now_ms)?;
-    Some((head, hit.body().clone()))
+    let site = &request.site;
+    let head = hit.manifest().head();
+    let cached = hit.note(|_| CachedHeaders::default())?;
+    let text = cached.text.get(site, describe_hit(head, hit.source(), now_ms), || {
+        let headers = respond::hit_headers(site, request.front(), head, hit.source(), now_ms);
+        respond::serialize_hit_head(&hit, headers, edge.chain_id)
+    })?;
+    Some((text, hit.body().clone()))
 }
 
 /// Finds the response if it qualifies for a fast path: it needs no authorisation, the read path
@@ -130,50 +143,34 @@ fn describe_hit(head: &ObjectHead, source: ResponseSource, now_ms: u64) -> HitFa
 /// The most recently built headers of an object.
 #[derive(Default)]
 struct CachedHeaders {
-    headers: RwLock<Option<(HitFacts, HeaderMap)>>,
-    /// The serialised HTTP/1.1 head, and the site whose filters were applied to it.
-    text: RwLock<Option<(HitFacts, Weak<Site>, SerializedHead)>>,
+    headers: LastBuilt<HeaderMap>,
+    /// The serialised HTTP/1.1 head.
+    text: LastBuilt<Option<SerializedHead>>,
 }
 
-impl CachedHeaders {
-    /// Returns the headers of a hit at `now_ms` for a fresh object.
-    fn headers(&self, head: &ObjectHead, source: ResponseSource, now_ms: u64) -> HeaderMap {
-        let facts = describe_hit(head, source, now_ms);
-        if let Some((cached_facts, headers)) = &*self.headers.read()
-            && *cached_facts == facts
-        {
-            return headers.clone();
-        }
-        let headers = respond::hit_headers(head, source, now_ms);
-        *self.headers.write() = Some((facts, headers.clone()));
-        headers
-    }
+/// A form of a hit's headers, with the facts and the site for which it was built.
+#[derive(Default)]
+struct LastBuilt<T>(RwLock<Option<(HitFacts, Weak<Site>, T)>>);
 
-    /// Returns the serialised HTTP/1.1 head, after the site's filters.
-    fn text(
-        &self,
-        request: &RequestParts<'_>,
-        hit: &Hit,
-        chain_id: Option<ChainId>,
-        now_ms: u64,
-    ) -> Option<SerializedHead> {
-        let site = &request.site;
-        let facts = describe_hit(hit.manifest().head(), hit.source(), now_ms);
-        if let Some((cached_facts, cached_site, text)) = &*self.text.read()
-            && *cached_facts == facts
-            && cached_site.as_ptr() == Arc::as_ptr(site)
+impl<T: Clone> LastBuilt<T> {
+    /// Returns a copy of the value, which is built again if the facts or the site differ.
+    fn get(&self, site: &Arc<Site>, facts: HitFacts, build: impl FnOnce() -> T) -> T {
+        if let Some((built_facts, built_site, value)) = &*self.0.read()
+            && *built_facts == facts
+            && built_site.as_ptr() == Arc::as_ptr(site)
         {
-            return Some(text.clone());
+            return value.clone();
         }
-        let text = respond::serialize_hit_head(site, request.front(), hit, chain_id, now_ms)?;
-        *self.text.write() = Some((facts, Arc::downgrade(site), text.clone()));
-        Some(text)
+        let value = build();
+        *self.0.write() = Some((facts, Arc::downgrade(site), value.clone()));
+        value
     }
 }
 
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use shoal_http::config::forwarded::ClientEndpoint;
     use shoal_http::site::Sites;
     use shoal_proto::{Freshness, Header, Labels, ObjectKey};
 
@@ -203,25 +200,36 @@ mod tests {
         }
     }
 
-    /// Copied headers always equal newly composed ones.
+    fn build_site(keys: &str) -> Arc<Site> {
+        let config = format!("name = 'a'\nhosts = ['a.test']\norigin = 'http://o.test'\n{keys}");
+        Sites::new(vec![toml::from_str(&config).unwrap()]).unwrap().get("a").unwrap()
+    }
+
+    /// Copied headers always equal newly composed ones, also after the site has changed.
     #[test]
     fn cached_headers_match_freshly_built_ones() {
-        let config = "name = 'a'\nhosts = ['a.test']\norigin = 'http://o.test'";
-        let site = Sites::new(vec![toml::from_str(config).unwrap()]).unwrap().get("a").unwrap();
+        let sites = ["", "response_headers.set = { x-release = '2' }"].map(build_site);
+        let front = ClientEndpoint { address: None, secure: false, authority: "a.test" };
         let head = head();
-        let composed = CachedHeaders::default();
+        let cached = CachedHeaders::default();
+        let copy = |site: &Arc<Site>, source, now_ms| {
+            let build = || respond::hit_headers(site, front, &head, source, now_ms);
+            cached.headers.get(site, describe_hit(&head, source, now_ms), build)
+        };
         let sources = [ResponseSource::Disk, ResponseSource::Memory, ResponseSource::Memory];
         for (now_ms, source) in (10_000..70_000).step_by(250).zip(sources.into_iter().cycle()) {
+            let site = &sites[usize::from(now_ms % 5_000 >= 2_750)];
             let object =
                 FetchedObject::new(head.clone().into(), source, crate::fetch::Lookup::Hit, |_| {
                     Box::pin(futures::stream::iter([Ok(Bytes::from_static(b"hello"))]))
                 });
-            let long = respond::object(&site, &Method::GET, &HeaderMap::new(), object, now_ms);
-            let copied = composed.headers(&head, source, now_ms);
-            assert_eq!(copied, *long.response.headers(), "at {now_ms}");
+            let long = respond::object(site, &Method::GET, &HeaderMap::new(), object, now_ms);
+            let long = long.filtered(Arc::clone(site), front);
+            assert_eq!(copy(site, source, now_ms), *long.response.headers(), "at {now_ms}");
         }
-        let last = composed.headers(&head, ResponseSource::Memory, 69_999);
+        let last = copy(&sites[1], ResponseSource::Memory, 69_999);
         assert_eq!((&last["age"], &last["content-length"]), (&"59".parse().unwrap(), &5.into()));
         assert_eq!(last["cache-status"], "above; hit, shoal; hit; ttl=0; detail=memory");
+        assert_eq!(last["x-release"], "2");
     }
 }

@@ -21,8 +21,13 @@ pub(crate) struct RequestTrace {
 impl RequestTrace {
     /// Creates only what a hit needs. `sent_id` is the client's own id for the request.
     pub(crate) fn new(edge: &Edge, sent_id: Option<HeaderValue>) -> Self {
-        let needs_id = trace::is_exported() || edge.access.is_some();
-        Self { id: sent_id.or_else(|| needs_id.then(|| edge.ids.next())), span: None }
+        let create_id = || Self::is_id_always_sent(edge).then(|| edge.ids.next());
+        Self { id: sent_id.or_else(create_id), span: None }
+    }
+
+    /// Whether every response gets an id, even a hit whose client has sent none.
+    pub(crate) fn is_id_always_sent(edge: &Edge) -> bool {
+        trace::is_exported() || edge.access.is_some()
     }
 
     /// Creates the span of a request that needs no further step, if its trace is sampled.

@@ -254,11 +254,18 @@ fn add_cache_headers(
     append_member(headers, CACHE_STATUS, &cache_status(head, tier, lookup, now_ms));
 }
 
-/// The headers of a whole hit.
-pub(crate) fn hit_headers(head: &ObjectHead, source: ResponseSource, now_ms: u64) -> HeaderMap {
+/// The headers of a whole hit, after the site's filters.
+pub(crate) fn hit_headers(
+    site: &Site,
+    front: ClientEndpoint<'_>,
+    head: &ObjectHead,
+    source: ResponseSource,
+    now_ms: u64,
+) -> HeaderMap {
     let mut headers = hop::from_stored(&head.headers);
     add_cache_headers(&mut headers, head, source, Lookup::Hit, now_ms);
     set_content_length(&mut headers, object_status(head), head.length);
+    filters::edit(site, front, object_status(head), &mut headers);
     headers
 }
 
@@ -282,17 +289,12 @@ impl SerializedHead {
 
 /// Serialises the head of a whole hit; `None` if hyper has to complete it.
 pub(crate) fn serialize_hit_head(
-    site: &Site,
-    front: ClientEndpoint<'_>,
     hit: &Hit,
+    mut headers: HeaderMap,
     chain_id: Option<ChainId>,
-    now_ms: u64,
 ) -> Option<SerializedHead> {
-    let head = hit.manifest().head();
     let source = hit.source();
-    let status = object_status(head);
-    let mut headers = hit_headers(head, source, now_ms);
-    filters::edit(site, front, status, &mut headers);
+    let status = object_status(hit.manifest().head());
     if let Some(id) = chain_id {
         id.name_in_response(false, &mut headers);
     }
@@ -317,15 +319,15 @@ pub(crate) fn serialize_hit_head(
     Some(SerializedHead { text: text.into(), status, source, cache_status })
 }
 
-/// The response for a whole object in memory, with prepared `headers`.
-pub(crate) fn whole(method: &Method, hit: &Hit, headers: HeaderMap) -> Reply {
+/// The response for a whole object in memory, with its [`hit_headers`].
+pub(crate) fn whole(site: Arc<Site>, method: &Method, hit: &Hit, headers: HeaderMap) -> Reply {
     let status = object_status(hit.manifest().head());
     let body = if is_bodyless(method, status) {
         ClientBody::empty()
     } else {
         ClientBody::whole(hit.body().clone())
     };
-    Reply::new(status, headers, body, hit.source())
+    Reply { site: Some(site), ..Reply::new(status, headers, body, hit.source()) }
 }
 
 /// The response for an object: whole, a range, or `304`.
