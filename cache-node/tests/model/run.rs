@@ -54,8 +54,12 @@ impl ScenarioFamily for GeneratedUpstreams {
 
     const NAME: &str = "upstreams";
     const BATCH_MAX: usize = BATCH_SCENARIOS_MAX;
-    /// A user's request gets the site's secret, and its redirect leads to content with a short lifetime.
-    const RARE_SEEDS: &[u64] = &[640_568];
+    const RARE_SEEDS: &[u64] = &[
+        // A user's request gets the site's secret, and its redirect leads to content with a short lifetime.
+        640_568,
+        // A client with a remembered permission arrives during the fill of a body with a wrong digest.
+        710_002,
+    ];
 
     fn generate(seed: u64) -> Scenario {
         add_error_pages(generate_scenario(seed))

@@ -295,6 +295,44 @@ fn a_digest_in_a_user_writable_url_grants_no_access() {
 }
 
 #[test]
+fn unverified_bytes_reach_no_client_that_was_shown_another_version() {
+    let [for_ann, for_eve] = [1, 2].map(|seed| generate_bytes(seed, 4 << 20));
+    let path = format!("/a.git/info/lfs/objects/{}", hex(&for_eve));
+    let expected = for_eve.clone();
+    let [has_begun, may_end] = [(); 2].map(|()| Arc::new(AtomicBool::new(false)));
+    let flags = [&has_begun, &may_end].map(Arc::clone);
+    let origin = ScriptedOrigin::start(move |asked, out| {
+        let [has_begun, may_end] = &flags;
+        if user(asked) != "ann" {
+            return file(asked, out, "ETag: \"eve\"", &for_eve);
+        }
+        if asked.head.starts_with("head ") || asked.range.is_some() {
+            return file(asked, out, "ETag: \"ann\"", &for_ann);
+        }
+        let length = for_ann.len();
+        write!(out, "HTTP/1.1 200 OK\r\nETag: \"ann\"\r\nContent-Length: {length}\r\n\r\n")?;
+        out.write_all(&for_ann[..length - 1])?;
+        has_begun.store(true, Ordering::SeqCst);
+        until("the other download ends", DEADLINE, || may_end.load(Ordering::SeqCst).then_some(()));
+        Ok(AfterReply::Close)
+    });
+    let site = SharedPrivateSite::add(&origin, json!({ "digests": true }));
+    let download = |mut edge: Client, user: &str| edge.request("GET", &path, &[("x-user", user)]);
+    thread::scope(|scope| {
+        let first = site.edge(0);
+        scope.spawn(|| drop(download(first, "ann")));
+        until("the first download begins", DEADLINE, || {
+            has_begun.load(Ordering::SeqCst).then_some(())
+        });
+        let replies = [0, 1].map(|node| download(site.edge(node), "eve"));
+        may_end.store(true, Ordering::SeqCst);
+        for reply in replies {
+            assert!(reply.is_ok_and(|it| it.body == expected), "{:#?}", origin.requests_for(&path));
+        }
+    });
+}
+
+#[test]
 fn content_with_a_digest_is_verified_although_a_range_came_first() {
     let good = generate_bytes(0, 9 << 20);
     let lines =

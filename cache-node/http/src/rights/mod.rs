@@ -21,5 +21,7 @@ pub mod public;
 pub mod secret_headers;
 
 pub use claim::{AccessClaim, ClaimedRequest, PermissionKey, ScopeClaim};
-pub use permission::{AccessDecision, ContentLocator, Permission, PermissionBasis, may_serve};
+pub use permission::{
+    AccessDecision, ContentLocator, Permission, PermissionBasis, may_serve, may_serve_unverified,
+};
 pub use probe::{AuthProbe, ProbeResult, shared_basis, validator};

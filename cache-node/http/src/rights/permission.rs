@@ -1,8 +1,8 @@
 //! PURE. Extracts the content version from the origin's response to a client's own request, and
 //! decides whether that client may get a stored response.
 //!
-//! Invariant: [`may_serve`] is the only access decision for stored private bytes. A response that
-//! identifies no version grants nothing.
+//! Invariant: [`may_serve`] decides about all stored private bytes, and [`may_serve_unverified`] only
+//! narrows it. A response that identifies no version grants nothing.
 //!
 //! Private content behind a redirect is stored under the redirect's target, since an entity-tag is
 //! valid for one URL and each client may be led to its own file. A target with an unknown
@@ -130,6 +130,25 @@ pub fn may_serve(
     }
 }
 
+/// Like [`may_serve`], for a response that is still arriving. Its bytes have not been verified against
+/// the digest in its URL yet, so they may be meant for another client.
+pub fn may_serve_unverified(
+    policy: &RequestPolicy,
+    permission: &Permission,
+    basis: PermissionBasis,
+    arriving: &ObjectHead,
+    place: Option<ContentLocator>,
+) -> AccessDecision {
+    let version = ContentVersion::from_stored(arriving);
+    if policy.digest.is_none() || !permission.rules_out_unverified(policy, &version) {
+        may_serve(policy, permission, basis, arriving, place)
+    } else if basis.is_renewable() {
+        AccessDecision::Probe
+    } else {
+        AccessDecision::OtherBytes
+    }
+}
+
 impl Permission {
     /// Derives the permission from a final response; `sent` are the conditions of its request. Also
     /// returns the headers that are only for this request.
@@ -190,6 +209,13 @@ impl Permission {
         same_digest.or(same_tag) == Some(true) && is_vouched
     }
 
+    /// Whether unverified bytes have another entity-tag than the permitted ones. Readers get the bytes
+    /// before they are verified, and only a registry guarantees the digest.
+    fn rules_out_unverified(&self, policy: &RequestPolicy, arriving: &ContentVersion) -> bool {
+        equal(arriving.tag.as_ref(), self.version.tag.as_ref()) == Some(false)
+            && policy.shared_digest.is_none()
+    }
+
     /// Whether the permission could cover any stored response.
     pub fn covers_any(&self, policy: &RequestPolicy) -> bool {
         self.covers(policy, &self.version)
@@ -228,11 +254,10 @@ impl Permission {
         if version.is_html && self.is_complete && !self.version.is_html {
             return false;
         }
-        let same_tag = equal(version.tag.as_ref(), self.version.tag.as_ref());
-        // Readers get the bytes before they are verified, and only a registry guarantees the digest.
-        if same_tag == Some(false) && policy.shared_digest.is_none() {
+        if self.rules_out_unverified(policy, &version) {
             return false;
         }
+        let same_tag = equal(version.tag.as_ref(), self.version.tag.as_ref());
         let length = version.length.or(if is_verified { self.version.length } else { None });
         let not_modified = response.0 == StatusCode::NOT_MODIFIED;
         self.covers(policy, &ContentVersion { length, ..version })

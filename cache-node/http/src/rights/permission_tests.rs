@@ -107,6 +107,29 @@ fn blob_access_requires_its_digest_or_length() {
 }
 
 #[test]
+fn unverified_bytes_need_the_same_etag_except_at_a_registry() {
+    use AccessDecision::{OtherBytes, Probe, Serve};
+    use PermissionBasis::{Current, Remembered};
+
+    let digest = UrlDigest { kind: DigestKind::Blob, sha256: [0xab; 32] };
+    let arriving = ten_bytes(&[("etag", "\"1\"")]);
+    for (lines, shared_digest, basis, expected) in [
+        (TAG, None, Current, Serve),
+        ("", None, Current, Serve),
+        ("etag: \"2\"", None, Current, OtherBytes),
+        ("etag: \"2\"", None, Remembered, Probe),
+        ("etag: \"2\"", Some(digest), Current, Serve),
+    ] {
+        let policy =
+            RequestPolicy { digest: Some(digest.sha256), shared_digest, ..Default::default() };
+        let permission = permission(200, lines, Some(10), Requested);
+        let found = may_serve_unverified(&policy, &permission, basis, &arriving, None);
+        assert_eq!(found, expected, "{lines} {shared_digest:?} {basis:?}");
+        assert_eq!(may_serve(&policy, &permission, Current, &arriving, None), Serve, "{lines}");
+    }
+}
+
+#[test]
 fn content_under_a_digest_needs_its_length_and_a_branch_needs_a_probe() {
     let tag = format!("\"{}\"", "ab".repeat(32));
     let stored = ten_bytes(&[("etag", &tag), ("x-linked-etag", &tag)]);

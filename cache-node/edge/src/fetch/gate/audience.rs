@@ -12,7 +12,9 @@ use shoal_http::caching::serve::is_for_outages;
 use shoal_http::config::rules::CachingRules;
 use shoal_http::message::hop;
 use shoal_http::pins::responses::{OriginLapse, may_everybody_read};
-use shoal_http::rights::{AccessDecision, ContentLocator, Permission, PermissionBasis, may_serve};
+use shoal_http::rights::{
+    AccessDecision, ContentLocator, Permission, PermissionBasis, may_serve, may_serve_unverified,
+};
 use shoal_http::site::Site;
 use shoal_http::upstream::RequestPolicy;
 use shoal_proto::ObjectHead;
@@ -30,6 +32,8 @@ pub(crate) enum AccessEvidence<'a> {
         permission: &'a Permission,
         basis: PermissionBasis,
         locator: Option<ContentLocator>,
+        /// False while the body is arriving, since its digest is checked at the end.
+        is_verified: bool,
     },
     /// The response is pinned.
     Pin(&'a RequestPolicy, &'a PinEvidence),
@@ -81,8 +85,9 @@ pub(crate) fn decide_access(
         AccessEvidence::Outage(rules) => {
             !site.origin_authorizes() && is_for_outages(&hop::from_stored(&head.headers), rules)
         }
-        AccessEvidence::Permission { policy, permission, basis, locator } => {
-            return may_serve(policy, permission, basis, head, locator);
+        AccessEvidence::Permission { policy, permission, basis, locator, is_verified } => {
+            let decide = if is_verified { may_serve } else { may_serve_unverified };
+            return decide(policy, permission, basis, head, locator);
         }
         AccessEvidence::Pin(_, pin) if pin.covers_any_version(site) => true,
         AccessEvidence::Pin(policy, pin) => pin.find_permission().is_some_and(|permission| {

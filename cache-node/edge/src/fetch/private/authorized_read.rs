@@ -30,6 +30,7 @@ use crate::fetch::request::grant::{Authorization, HeldPermission};
 use crate::fetch::request::types::{FetchError, FetchRequest, Result};
 use crate::fetch::response::fetched::{Fetched, FetchedObject};
 use crate::fetch::response::found::LookupResult;
+use crate::fetch::sources::wrong_digests::is_verified;
 use crate::origin::OriginError;
 
 /// Maximum reads per request: with a remembered permission, with a new one, skipping an outdated
@@ -62,6 +63,7 @@ impl FetchRequest {
             permission: &permission,
             basis,
             locator: self.locator,
+            is_verified: object.growing.as_deref().is_none_or(is_verified),
         };
         match decide_access(&self.site, &object.head, evidence) {
             AccessDecision::Serve => {}

@@ -172,7 +172,7 @@ pub(crate) fn list_unverified_digests(request: &FetchRequest, fetched: &Fetched)
 
 /// An object has an id only once some node has stored it. A verified object has all its chunks, even if
 /// a purge or the disk has kept it out of the store.
-fn is_verified(live: &Live) -> bool {
+pub(crate) fn is_verified(live: &Live) -> bool {
     live.object().is_some()
         || matches!(live.end(), Some(LiveEnd::Done(_) | LiveEnd::Passed(_)))
         || live.chunk_count() == Some(live.chunks_in_order())
