@@ -7,7 +7,7 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-release=${RELEASE:-c432d8e}
+release=${RELEASE:-bd49145}
 commit=$(git rev-parse --verify --quiet "$release^{commit}") || {
     printf 'ci/release.sh: this clone has no commit %s: run git fetch --unshallow\n' "$release" >&2
     exit 69

@@ -6,7 +6,7 @@ metadata:
   name: shoal
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -14,7 +14,7 @@ metadata:
 spec:
   image:
     repository: shoal
-    tag: 0.4.0
+    tag: 0.5.0
 ---
 apiVersion: shoal.dev/v1alpha1
 kind: CachePool
@@ -22,7 +22,7 @@ metadata:
   name: nodes
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal

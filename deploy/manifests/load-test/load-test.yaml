@@ -6,7 +6,7 @@ metadata:
   name: shoal-load-test-origin
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -29,7 +29,7 @@ metadata:
   name: shoal-load-test-origin
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -59,7 +59,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: origin
-          image: shoal-loadtest:0.4.0
+          image: shoal-loadtest:0.5.0
           args: [origin, --listen=0.0.0.0:9000]
           ports:
             - name: http
@@ -87,7 +87,7 @@ metadata:
   name: shoal-load-test
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -125,7 +125,7 @@ spec:
       # site.
       initContainers:
         - name: ready
-          image: shoal-loadtest:0.4.0
+          image: shoal-loadtest:0.5.0
           args:
             - run
             - --edge=http://shoal.shoal.svc
@@ -148,7 +148,7 @@ spec:
               drop: [ALL]
       containers:
         - name: load-test
-          image: shoal-loadtest:0.4.0
+          image: shoal-loadtest:0.5.0
           args:
             - play
             - quick-look
@@ -176,7 +176,7 @@ metadata:
   name: shoal-load-test
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
