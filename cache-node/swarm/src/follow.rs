@@ -5,8 +5,8 @@
 //! Small objects, and slow responses of unknown length, are also sent in [`pieces`] while a chunk
 //! is incomplete. A larger object of known length is a download, which gains nothing from that.
 //!
-//! The object cannot be evicted while a follower's stream is open. A swarm fetches chunks out of order,
-//! so the holes of one object would cost dozens of requests to the origin.
+//! The object is [held](super::held) while a follower's stream is open. A swarm fetches chunks out of
+//! order, so the holes of an evicted object would cost dozens of requests to the origin.
 
 mod pieces;
 
@@ -23,6 +23,7 @@ use tokio::sync::mpsc;
 use tonic::Status;
 
 use self::pieces::PieceSchedule;
+use super::held::HeldObject;
 use super::live::{Live, LiveEnd};
 use super::members::{OtherFollowers, SwarmMembership};
 use super::produce::produce;
@@ -47,7 +48,7 @@ pub(super) enum FollowTarget {
     /// A running fill, or the object that resulted from it.
     Fill { key: ObjectKey, lease: LeaseId, needs: FollowerNeeds },
     /// An object that is stored here: only other followers are reported.
-    Stored(Arc<StoredObject>),
+    Stored(Arc<HeldObject>),
 }
 
 /// The options in a follower's request.
@@ -124,9 +125,9 @@ pub(super) fn stream(
         let mut follower =
             FollowerStream { messages, membership, growth: 0, started, schedule: None, limit };
         let ended = match find {
-            FollowTarget::Stored(stored) => {
+            FollowTarget::Stored(_held) => {
                 follower.send_members().await;
-                follower.report_members(Some(stored)).await
+                follower.report_members().await
             }
             FollowTarget::Fill { key, lease, needs } => {
                 let found = tokio::select! {
@@ -137,7 +138,7 @@ pub(super) fn stream(
                     }
                 };
                 match found {
-                    Ok(source) => follower.follow(source, lease, needs).await,
+                    Ok(source) => follower.follow(&fills, source, lease, needs).await,
                     Err((reason, message)) => Err(FollowError::Failed(reason, message)),
                 }
             }
@@ -197,6 +198,7 @@ impl FollowerStream {
     /// Sends everything about an object, and then changes among its followers.
     async fn follow(
         &mut self,
+        fills: &Fills,
         source: FollowSource,
         lease: LeaseId,
         needs: FollowerNeeds,
@@ -216,7 +218,7 @@ impl FollowerStream {
         let whole = chunks.is_some_and(|chunks| chunks <= FOLLOWED_WHOLE_CHUNKS);
         self.send(Event::Head(head.into())).await;
         self.send_members().await;
-        let (manifest, stored) = match source {
+        let (manifest, stored) = match &source {
             FollowSource::Growing(live) => {
                 // A node that only copies an object of unknown length opens a new follow stream when it
                 // gains a reader.
@@ -226,7 +228,7 @@ impl FollowerStream {
                     Some(_) => Some(PieceSchedule::paced()),
                     None => (whole && needs.pieces).then(PieceSchedule::default),
                 };
-                self.send_growth(&live, whole).await?
+                self.send_growth(live, whole).await?
             }
             FollowSource::Stored(stored) => {
                 let manifest = stored.manifest();
@@ -238,12 +240,13 @@ impl FollowerStream {
                         }
                     }
                 }
-                (manifest.clone(), Some(stored))
+                (manifest.clone(), Some(Arc::clone(stored)))
             }
         };
-        drop(reading);
+        let _held = stored.map(|stored| fills.held.hold(stored, self.growth));
+        drop((reading, source));
         self.send(Event::Done(v1::FollowDone { manifest: Some(manifest.as_ref().into()) })).await;
-        if whole { Ok(()) } else { self.report_members(stored).await }
+        if whole { Ok(()) } else { self.report_members().await }
     }
 
     /// Sends the chunks of a growing object, or their hashes, until it is complete. Returns the object
@@ -342,12 +345,8 @@ impl FollowerStream {
         clock::since(self.started).as_millis() as u64
     }
 
-    /// Reports the other followers whenever they change. Meanwhile `_held` cannot be evicted, since
-    /// the follower still requests its chunks.
-    async fn report_members(
-        &mut self,
-        _held: Option<Arc<StoredObject>>,
-    ) -> Result<(), FollowError> {
+    /// Reports the other followers whenever they change, until the follower has all chunks and leaves.
+    async fn report_members(&mut self) -> Result<(), FollowError> {
         loop {
             self.membership.changed().await;
             self.send_members().await;

@@ -14,6 +14,7 @@
 //! | `follow`, `availability` | the event streams between the members of a swarm |
 //! | `produce` | streams that are written as ordinary code |
 //! | `source` | the object from which chunks are served |
+//! | `held` | the objects that running transfers read, also after a purge |
 //! | `members` | the nodes that fetch the same object |
 //! | `loans` | objects that a node reads without storing them |
 //! | `live` | a growing object with one writer and many readers |
@@ -28,6 +29,7 @@ mod copy_request;
 mod exchange;
 mod follow;
 mod gather;
+mod held;
 mod lane;
 mod live;
 mod loans;

@@ -6,7 +6,7 @@
 
 use std::collections::HashMap;
 use std::pin::Pin;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -19,11 +19,11 @@ use tokio::sync::watch;
 use tonic::Status;
 
 use super::client::{ChunkTarget, Peers};
+use super::held::HeldObject;
 use super::produce::produce;
 use crate::clock;
 use crate::membership::Member;
 use crate::rpc::with_deadline;
-use crate::store::StoredObject;
 
 /// Most loans of one object. A further request recalls them.
 const LOANS_PER_OBJECT_MAX: usize = 3;
@@ -42,7 +42,6 @@ pub struct LentObjects {
 
 #[derive(Default)]
 struct LentObject {
-    stored: Weak<StoredObject>,
     /// Each loan has a receiver until it is recalled.
     recalled_at: watch::Sender<Option<Instant>>,
 }
@@ -63,8 +62,9 @@ impl LentObjects {
     /// Returns a stream that holds the object until it is dropped. Its only message is the recall.
     pub(super) fn lend(
         &self,
-        stored: Arc<StoredObject>,
+        held: Arc<HeldObject>,
     ) -> Result<BoxStream<'static, Result<v1::LendEvent, Status>>, RpcError> {
+        let stored = &held.stored;
         if !stored.is_whole() {
             return Err(RpcError::new(ErrorKind::NotFound, "a part of the object was evicted"));
         }
@@ -73,7 +73,7 @@ impl LentObjects {
             return Err(RpcError::new(ErrorKind::Retry, "the holder is stopping"));
         }
         let mut objects = self.objects.lock();
-        objects.retain(|_, lent| lent.stored.strong_count() > 0 || lent.is_recalled());
+        objects.retain(|_, lent| lent.recalled_at.receiver_count() > 0 || lent.is_recalled());
         let lent = objects.entry((stored.manifest().head().key, stored.object_id())).or_default();
         if lent.recalled_at.receiver_count() >= LOANS_PER_OBJECT_MAX {
             lent.recalled_at.send_replace(Some(clock::monotonic()));
@@ -81,8 +81,6 @@ impl LentObjects {
         if lent.is_recalled() {
             return Err(RpcError::new(ErrorKind::Retry, "too many nodes read the object"));
         }
-        let stored = lent.stored.upgrade().unwrap_or(stored);
-        lent.stored = Arc::downgrade(&stored);
         let mut recall = lent.recalled_at.subscribe();
         Ok(produce(|events| async move {
             tokio::select! {
@@ -92,13 +90,8 @@ impl LentObjects {
             drop(recall);
             let _ = events.send(Ok(v1::LendEvent {})).await;
             events.closed().await;
-            drop((stored, is_stopping));
+            drop((held, is_stopping));
         }))
-    }
-
-    /// Returns a lent object. The store may have removed it.
-    pub(super) fn find(&self, key: ObjectKey, object: ObjectId) -> Option<Arc<StoredObject>> {
-        self.objects.lock().get(&(key, object))?.stored.upgrade()
     }
 }
 

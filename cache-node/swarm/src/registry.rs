@@ -7,7 +7,7 @@
 //! cycles. Both provide chunks.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -15,6 +15,7 @@ use shoal_proto::wire::v1::follow_failed::Reason;
 use shoal_proto::{LeaseId, ObjectId, ObjectKey};
 use tokio::sync::watch;
 
+use super::held::{HeldObject, WeakTable};
 use super::live::Live;
 use super::survey::RecentSources;
 
@@ -41,7 +42,8 @@ pub enum FillState {
 #[derive(Default)]
 pub struct Fills {
     by_key: Mutex<HashMap<ObjectKey, Vec<FillStateSender>>>,
-    growing: Mutex<HashMap<ObjectKey, Weak<Live>>>,
+    pub(super) growing: WeakTable<Live>,
+    pub(super) held: WeakTable<HeldObject>,
     grown: Mutex<VecDeque<(ObjectKey, u64, ObjectId)>>,
     pub(super) remembered: RecentSources,
 }
@@ -82,20 +84,12 @@ impl Fills {
     /// Registers a growing object, whose chunks other nodes may request.
     pub fn register_growing(&self, live: &Arc<Live>) {
         self.remembered.remember(live.head().key, live.sources().clone());
-        let mut growing = self.growing.lock();
-        // Ended objects are removed only when the map is full, which takes constant time on average.
-        if growing.len() == growing.capacity() {
-            growing.retain(|_, known| known.strong_count() > 0);
-            let count = growing.len();
-            growing.reserve(count);
-        }
-        growing.insert(live.head().key, Arc::downgrade(live));
+        self.growing.insert(live.head().key, live);
     }
 
-    /// The growing object of a key.
+    /// The newest growing object of a key.
     pub fn growing(&self, key: &ObjectKey) -> Option<Arc<Live>> {
-        let growing = self.growing.lock();
-        growing.get(key).and_then(Weak::upgrade)
+        self.growing.find(key, |_| true)
     }
 
     /// Records which object a growth number belongs to after the object was completed.

@@ -19,7 +19,6 @@ use super::availability;
 use super::copy_request::{CopyRequest, read_priority};
 use super::follow::{self, FollowTarget, FollowerNeeds};
 use super::lane::LaneService;
-use super::live::LiveEnd;
 use super::loans::LentObjects;
 use super::members::{Follower, Swarms};
 use super::promised::CopyRoom;
@@ -204,32 +203,17 @@ impl PeerService {
         survey::build_reply(&self.store, self.fills.growing(key), &self.fills.remembered, key)
     }
 
-    /// Finds the requested object, stored or growing.
+    /// Finds the requested object: growing, held for a transfer, or stored.
     async fn source(&self, key: &[u8], object: &[u8], growth: u64) -> Result<ChunkSource, Status> {
         let key: ObjectKey = id_from("key", key)?;
-        let growing = self.fills.growing(&key);
-        if growth != 0 {
-            let live = growing.filter(|live| live.growth() == growth);
-            if let Some(live) = live.clone().filter(|live| live.serves_chunks()) {
-                return Ok(ChunkSource::Growing(live));
-            }
-            let object = match live.and_then(|live| live.end()) {
-                // The writer may not have recorded its result yet.
-                Some(LiveEnd::Done(stored)) => Some(stored.object_id()),
-                _ => self.fills.grown_object(&key, growth),
-            };
-            let missing =
-                || RpcError::new(ErrorKind::NotFound, "no such growing object on this node");
-            return Ok(ChunkSource::Stored(self.stored(key, object.ok_or_else(missing)?).await?));
+        let object = if growth == 0 { Some(id_from("object_id", object)?) } else { None };
+        if let Some(source) = ChunkSource::find_in_use(&self.fills, &key, object, growth) {
+            return Ok(source);
         }
-        let object: ObjectId = id_from("object_id", object)?;
-        if let Some(lent) = self.lent.find(key, object) {
-            return Ok(ChunkSource::Stored(lent));
-        }
-        match growing.filter(|live| live.serves_chunks() && live.object() == Some(object)) {
-            Some(live) => Ok(ChunkSource::Growing(live)),
-            None => Ok(ChunkSource::Stored(self.stored(key, object).await?)),
-        }
+        let missing = || RpcError::new(ErrorKind::NotFound, "no such growing object on this node");
+        let object =
+            object.or_else(|| self.fills.grown_object(&key, growth)).ok_or_else(missing)?;
+        Ok(ChunkSource::Stored(self.stored(key, object).await?))
     }
 
     async fn stored(
@@ -346,7 +330,8 @@ impl Peer for PeerService {
                 FollowerNeeds { copy: request.copy, pieces: request.pieces, user: request.user };
             FollowTarget::Fill { key, lease: LeaseId(request.lease_id), needs }
         } else {
-            FollowTarget::Stored(self.stored(key, id_from("object_id", &request.object_id)?).await?)
+            let stored = self.stored(key, id_from("object_id", &request.object_id)?).await?;
+            FollowTarget::Stored(self.fills.held.hold(stored, 0))
         };
         let store = self.store.clone();
         let fills = self.fills.clone();
@@ -361,7 +346,7 @@ impl Peer for PeerService {
         let request = request.into_inner();
         let key = id_from("key", &request.key)?;
         let stored = self.stored(key, id_from("object_id", &request.object_id)?).await?;
-        Ok(Response::new(self.lent.lend(stored)?))
+        Ok(Response::new(self.lent.lend(self.fills.held.hold(stored, 0))?))
     }
 
     async fn take_copy(

@@ -3,9 +3,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use shoal_proto::{ObjectId, ObjectKey};
 use tonic::Status;
 
 use super::live::{Live, LiveEnd};
+use super::registry::Fills;
 use super::server::store_error;
 use crate::store::{StoreError, StoredObject};
 
@@ -19,6 +21,30 @@ pub(super) enum ChunkSource {
 }
 
 impl ChunkSource {
+    /// Finds an object that a fill or a transfer uses, by its id or else by its growth number. The store
+    /// may have removed it.
+    pub(super) fn find_in_use(
+        fills: &Fills,
+        key: &ObjectKey,
+        object: Option<ObjectId>,
+        growth: u64,
+    ) -> Option<Self> {
+        let is_wanted = |id: Option<ObjectId>, number: u64| {
+            if object.is_some() { id == object } else { number == growth }
+        };
+        let held = fills.held.find(key, |it| is_wanted(Some(it.stored.object_id()), it.growth));
+        if let Some(held) = held.as_ref().filter(|held| held.stored.is_whole()) {
+            return Some(Self::Stored(Arc::clone(&held.stored)));
+        }
+        let live =
+            fills.growing.find(key, |it| is_wanted(it.object(), it.growth()) && !it.has_failed());
+        let Some(live) = live else { return held.map(|it| Self::Stored(Arc::clone(&it.stored))) };
+        Some(match live.end() {
+            Some(LiveEnd::Done(stored)) => Self::Stored(stored),
+            _ => Self::Growing(live),
+        })
+    }
+
     /// The number of chunks; `None` if unknown.
     pub(super) fn chunk_count(&self) -> Option<u32> {
         match self {
