@@ -84,11 +84,13 @@ clients: build ## Run real clients through a cluster, and count what they cost t
 	@. ci/env.sh && deploy/checks/clients.sh $(ROWS)
 
 # VERSION=1.2.3 is the packages' version; PROFILE=release, dev or quick builds faster than dist.
-packages: deps ## Build a Debian package and an archive, into target/packages
+packages: ## Build a Debian package and an archive, into target/packages
+	@ci/deps.sh run
 	@. ci/env.sh && deploy/packages/build.sh target/packages
 
 # REGISTRY=registry.example.com/team goes before the names; PROFILE is as for packages.
-images: deps ## Build the container images, into target/images
+images: ## Build the container images, into target/images
+	@ci/deps.sh run
 	@. ci/env.sh && deploy/images/build.sh target/images
 
 .PHONY: try-kubernetes publish github-release

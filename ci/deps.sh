@@ -47,6 +47,8 @@ need pkg-config pkg-config
 need jq jq
 has_libclang || packages+=(libclang-dev)
 has_rocksdb || need mvn maven
+has_rocksdb || need unzip unzip
+[ -s /etc/ssl/certs/ca-certificates.crt ] || ! command -v apt-get >/dev/null 2>&1 || packages+=(ca-certificates)
 if ! wants run; then
     need ccache ccache
     need curl curl

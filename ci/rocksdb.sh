@@ -38,7 +38,7 @@ trap 'rm -rf "$work"' EXIT
 artefact=org.rocksdb:rocksdbjni:$rocksdb_version:$archive
 timeout 300 mvn --quiet --batch-mode dependency:copy "-Dartifact=$artefact" \
     "-DoutputDirectory=$work" >&2 || give_up "$artefact could not be fetched"
-python3 -m zipfile -e "$work"/*.jar "$work/all"
+unzip -q "$work"/*.jar "$library" -d "$work/all" || give_up "unzip could not unpack $artefact"
 printf '%s  %s\n' "$sha256" "$work/all/$library" | sha256sum --check --quiet >&2 ||
     give_up "$artefact is not what it was"
 mkdir "$work/new"

@@ -17,6 +17,14 @@ fail() {
 }
 
 [ "$(id -u)" -eq 0 ] || ci/skip.sh images "needs root to start the programs in their images"
+# Debian 13 and Ubuntu 24.04 divert the loader. A copy of dpkg's database does so on any release.
+mkdir "$work/dpkg"
+cp -s /var/lib/dpkg/status "$work/dpkg/"
+ln -s /var/lib/dpkg/info "$work/dpkg/info"
+export DPKG_ADMINDIR=$work/dpkg
+loader=$(ldd "$binaries/shoal" | awk '$1 ~ /^\// { print $1 }')
+dpkg-divert --quiet --no-rename --package libc6 --divert "$loader.usr-is-merged" --add "$loader"
+
 for program in shoal shoal-operator shoal-loadtest; do
     root=$work/$program
     # It starts the program in there, where it may.

@@ -14,12 +14,15 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 cargo metadata --format-version 1 --locked --filter-platform "$triple" >"$work/crates"
 
-# A library may be known to dpkg by the path without /usr, or with it.
+# find_owner FILE: dpkg may know a library by its path without /usr, or with it. It also lists the
+# diversions of a path, as Debian 13 and Ubuntu 24.04 have for the loader. Those lines name no owner.
+find_owner() {
+    { LC_ALL=C dpkg-query -S "$1" "/usr$1" "$(readlink -f "$1")" 2>/dev/null || true; } |
+        awk -F '[:,]' '$1 !~ / / && !owner { owner = $1 } END { print owner }'
+}
+
 for file in "$@"; do
-    for path in "$file" "/usr$file" "$(readlink -f "$file")"; do
-        owner=$(dpkg-query -S "$path" 2>/dev/null | head -n 1 | cut -d: -f1) && [ -n "$owner" ] &&
-            break
-    done
+    owner=$(find_owner "$file")
     # The bundle of authorities is written by its package, and not part of it.
     [ -n "$owner" ] || { [[ $file != *ca-certificates* ]] || owner=ca-certificates; }
     [ -n "$owner" ] || continue
