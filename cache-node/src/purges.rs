@@ -9,19 +9,17 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::try_join_all;
-use futures::{StreamExt, TryStreamExt};
+use futures::StreamExt;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use shoal_http::keys::label::{self, TAG_BYTES_MAX};
+use shoal_http::keys::purge_target::{check_url, read_tag};
 use shoal_http::keys::resolved_url::{self, ResolvedUrl};
 use shoal_http::keys::tags::split_tags;
 use shoal_http::names::{
     CallerLogin, Expander, LoginRecipient, NAMES_MAX, NameSpec, redact_message, redact_name,
 };
-use shoal_http::site::Site;
 use shoal_proto::limits::FENCES_MAX;
-use shoal_proto::{ObjectKey, RpcError};
 use shoal_swarm::Sealer;
 
 use crate::admin::tokens::{SECRET_BYTES_MAX, Target, Tokens, Verb};
@@ -31,9 +29,9 @@ use crate::clock;
 use crate::content::names::bind_login;
 use crate::content::{ContentCalls, authorize_url, invalid_url_error};
 use crate::current::Current;
-use crate::directory::{FenceRule, Matcher};
+use crate::directory::Matcher;
 use crate::edge::TokenPurges;
-use crate::fetch::PurgeResult;
+use crate::fetch::{AcceptedPurge, Fetcher, PurgeCoverage};
 use crate::pins::{decrypt_description, redact_pin_name};
 
 /// Most purges per call.
@@ -43,8 +41,6 @@ const LISTED_TAGS_MAX: usize = 32;
 /// Most cache keys that the names of one call may have. Each takes two fences, and a flood of
 /// fences would purge the whole cluster.
 const NAME_KEYS_MAX: usize = FENCES_MAX / 4;
-/// Most keys of one name that are purged at the same time.
-const CONCURRENT_KEYS_MAX: usize = 32;
 /// Most purges that run at the same time.
 const CONCURRENT_PURGES_MAX: usize = 128;
 
@@ -92,16 +88,42 @@ struct PlannedPurge {
     /// Its kind in answers and logs.
     by: &'static str,
     covered: PurgeCoverage,
+    /// The entries of a name that were left out.
+    invalid: usize,
 }
 
-/// What a purge covers.
-enum PurgeCoverage {
-    /// A URL by its keys, with all variants.
-    Url(Arc<Site>, Vec<ObjectKey>),
-    /// The objects of a name by their keys, with all variants. `invalid` entries were left out.
-    Keys { site: Arc<Site>, keys: Vec<ObjectKey>, invalid: usize },
-    /// Everything that matches one of these.
-    Matching(Vec<Matcher>),
+/// How a purge appears in its report, the history and the log.
+struct PurgeDescription {
+    site: String,
+    /// Its kind.
+    by: &'static str,
+    /// What it names within its site, as the caller wrote it.
+    target: String,
+    hash: String,
+    invalid: usize,
+    soft: bool,
+    /// Whether the node can tell if any node had the object.
+    reports_found: bool,
+}
+
+impl PlannedPurge {
+    fn new(site: String, by: &'static str, covered: PurgeCoverage) -> Self {
+        Self { site, by, covered, invalid: 0 }
+    }
+
+    fn accept(
+        self,
+        fetcher: &Fetcher,
+        target: String,
+        soft: bool,
+    ) -> (AcceptedPurge, PurgeDescription) {
+        let Self { site, by, covered, invalid } = self;
+        let reports_found = by == "url"
+            && matches!(&covered, PurgeCoverage::Keys(site, _) if site.key.depends_only_on_url());
+        let hash = log_hash(&covered);
+        let description = PurgeDescription { site, by, target, hash, invalid, soft, reports_found };
+        (AcceptedPurge::new(fetcher, covered, soft), description)
+    }
 }
 
 impl ContentCalls {
@@ -120,8 +142,11 @@ impl ContentCalls {
         let checked: Vec<CheckedPurge> = checked.collect::<Result<_, _>>()?;
         let planned = self.plan_names(checked, login.as_mut(), &call).await?;
         let begun = clock::monotonic();
-        let done: Vec<Value> = futures::stream::iter(planned.into_iter().zip(targets))
-            .map(|(one, target)| self.purge_one(one, target, soft, &call))
+        // All are accepted before the first runs, since the call's deadline may end the loop.
+        let accept = |(one, target): (PlannedPurge, _)| one.accept(&self.fetcher, target, soft);
+        let accepted: Vec<_> = planned.into_iter().zip(targets).map(accept).collect();
+        let done: Vec<Value> = futures::stream::iter(accepted)
+            .map(|(purge, description)| self.purge_one(purge, description, &call))
             .buffered(CONCURRENT_PURGES_MAX)
             .collect()
             .await;
@@ -150,7 +175,7 @@ impl ContentCalls {
         }
         let site = expander.site().name().to_owned();
         let covered = PurgeCoverage::Matching(matchers);
-        Ok(CheckedPurge::Planned(PlannedPurge { site, by: "name", covered }))
+        Ok(CheckedPurge::Planned(PlannedPurge::new(site, "name", covered)))
     }
 
     /// Resolves the names among the purges of a call.
@@ -206,8 +231,8 @@ impl ContentCalls {
         }
         *room -= keys.len();
         let name = site.name().to_owned();
-        let covered = PurgeCoverage::Keys { site, keys: keys.into_iter().collect(), invalid };
-        Ok(PlannedPurge { site: name, by: "name", covered })
+        let covered = PurgeCoverage::Keys(site, keys.into_iter().collect());
+        Ok(PlannedPurge { site: name, by: "name", covered, invalid })
     }
 
     fn match_prefix(&self, url: &ResolvedUrl) -> Vec<Matcher> {
@@ -223,33 +248,40 @@ impl ContentCalls {
     ) -> Result<PlannedPurge, ControlError> {
         match purge {
             RequestedPurge { url: Some(url), prefix: None, tag: None, site: None } => {
-                let named = self.read_allowed(&url, call)?;
+                let named = self.read_purged_url(&url, call)?;
                 let keys = named.purged_keys(self.secret.as_bytes());
                 let site = named.site.name().to_owned();
-                Ok(PlannedPurge { site, by: "url", covered: PurgeCoverage::Url(named.site, keys) })
+                Ok(PlannedPurge::new(site, "url", PurgeCoverage::Keys(named.site, keys)))
             }
             RequestedPurge { url: None, prefix: Some(url), tag: None, site: None } => {
-                self.plan_prefix(&self.read_allowed(&url, call)?)
+                self.plan_prefix(&self.read_purged_url(&url, call)?)
             }
             RequestedPurge { url: None, prefix: None, tag: Some(tag), site: Some(site) } => {
                 self.allow_site(&site, call)?;
+                let tag = read_tag(&tag).map_err(invalid_url_error)?;
                 let to_matcher = |tag| {
                     Matcher::Tag(site.clone(), label::tag_label(self.secret.as_bytes(), &site, tag))
                 };
                 let matchers = list_tags(&tag)?.into_iter().map(to_matcher).collect();
                 let covered = PurgeCoverage::Matching(matchers);
-                Ok(PlannedPurge { site, by: "tag", covered })
+                Ok(PlannedPurge::new(site, "tag", covered))
             }
             RequestedPurge { url: None, prefix: None, tag: None, site: Some(site) } => {
                 self.allow_site(&site, call)?;
                 let covered = PurgeCoverage::Matching(vec![Matcher::Site(site.clone())]);
-                Ok(PlannedPurge { site, by: "site", covered })
+                Ok(PlannedPurge::new(site, "site", covered))
             }
             RequestedPurge { .. } => {
                 let remedy = "give each purge one of url, name, prefix, tag with site, or site";
                 Err(ControlError::invalid("a purge has no target, or several", remedy))
             }
         }
+    }
+
+    fn read_purged_url(&self, url: &str, call: &ControlCall) -> Result<ResolvedUrl, ControlError> {
+        let named = self.read_allowed(url, call)?;
+        check_url(url).map_err(invalid_url_error)?;
+        Ok(named)
     }
 
     /// A path without a slash at its end covers all its queries and everything below it.
@@ -261,7 +293,7 @@ impl ContentCalls {
         }
         let site = named.site.name().to_owned();
         let covered = PurgeCoverage::Matching(self.match_prefix(named));
-        Ok(PlannedPurge { site, by: "prefix", covered })
+        Ok(PlannedPurge::new(site, "prefix", covered))
     }
 
     fn allow_site(&self, site: &str, call: &ControlCall) -> Result<(), ControlError> {
@@ -271,24 +303,21 @@ impl ContentCalls {
 
     async fn purge_one(
         &self,
-        planned: PlannedPurge,
-        target: String,
-        soft: bool,
+        purge: AcceptedPurge,
+        description: PurgeDescription,
         call: &ControlCall,
     ) -> Value {
-        let PlannedPurge { site, by, covered } = planned;
+        let PurgeDescription { site, by, target, hash, invalid, soft, reports_found } = description;
         let caller = call.caller();
-        let hash = log_hash(&covered);
-        let invalid = if let PurgeCoverage::Keys { invalid, .. } = covered { invalid } else { 0 };
         let secret_names =
             self.sites.get().get(&site).map(|it| it.rights.credential_parameters.clone());
         let target = redact_name(&target, &secret_names.unwrap_or_else(|| vec!["*".to_owned()]));
         let event = self.history.begin_purge(caller, by, soft, &site, &target).await;
         let begun = clock::monotonic();
-        let done = self.execute(covered, soft).await;
+        let done = purge.run().await;
         let took_ms = millis(clock::since(begun));
         event.finish(done.is_ok()).await;
-        let (purged, found) = match done {
+        let purged = match done {
             Ok(done) => done,
             Err(error) => {
                 tracing::warn!(caller, site, by, hash, soft, took_ms, %error, "a purge failed");
@@ -303,7 +332,7 @@ impl ContentCalls {
         json!({
             "matcher": by,
             "site": site,
-            "found": found,
+            "found": reports_found.then_some(purged.found),
             "invalid": invalid,
             "position": position,
             "nodes_acknowledged": nodes,
@@ -331,34 +360,6 @@ impl ContentCalls {
             json!({ "id": description.id, "name": name })
         });
         pins.collect()
-    }
-
-    /// Purges; also returns whether any node had the object, if that is known.
-    async fn execute(
-        &self,
-        covered: PurgeCoverage,
-        soft: bool,
-    ) -> Result<(PurgeResult, Option<bool>), RpcError> {
-        match covered {
-            PurgeCoverage::Url(site, keys) => {
-                let purges = keys.into_iter().map(|key| self.fetcher.purge(&site, key, soft));
-                let purged = PurgeResult::merge(try_join_all(purges).await?);
-                let found = site.key.depends_only_on_url().then_some(purged.found);
-                Ok((purged, found))
-            }
-            PurgeCoverage::Keys { site, keys, .. } => {
-                let purges =
-                    futures::stream::iter(keys).map(|key| self.fetcher.purge(&site, key, soft));
-                let purged = purges.buffer_unordered(CONCURRENT_KEYS_MAX).try_collect::<Vec<_>>();
-                Ok((PurgeResult::merge(purged.await?), None))
-            }
-            PurgeCoverage::Matching(matchers) => {
-                let purges = matchers.into_iter().map(|matcher| async move {
-                    self.directory.purge(&FenceRule { matcher, soft }).await.map(PurgeResult::from)
-                });
-                Ok((PurgeResult::merge(try_join_all(purges).await?), None))
-            }
-        }
     }
 }
 
@@ -421,7 +422,7 @@ fn millis(took: Duration) -> f64 {
 /// A short hash that identifies a purge in logs without revealing its target.
 fn log_hash(covered: &PurgeCoverage) -> String {
     match covered {
-        PurgeCoverage::Url(_, keys) | PurgeCoverage::Keys { keys, .. } => {
+        PurgeCoverage::Keys(_, keys) => {
             keys.first().map_or_else(String::new, |key| key.to_string().chars().take(8).collect())
         }
         PurgeCoverage::Matching(matchers) => match matchers.first() {

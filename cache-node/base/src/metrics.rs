@@ -306,7 +306,7 @@ metrics! {
         failures: IntCounter = counter("shoal_directory_failures_total");
         /// Purges that the node keeps because they may still affect stored objects.
         fences: IntGauge = gauge("shoal_fences");
-        /// Invalidations after clients' writes that the tier has not committed yet.
+        /// Invalidations after clients' writes, and failed purges, that the tier has not committed yet.
         invalidations: IntGauge = gauge("shoal_invalidations_pending");
         /// Position of the newest purge that the node has applied.
         fence_position: IntGauge = gauge("shoal_fence_position");

@@ -2,10 +2,11 @@
 //! A task that panics stops its whole group, so that no work is silently missing.
 
 use std::future::Future;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -91,6 +92,50 @@ impl Tasks {
         self.stop.cancel();
         self.tracker.close();
         tokio::time::timeout(deadline, self.tracker.wait()).await.is_ok()
+    }
+}
+
+/// Work that continues when its caller leaves, up to a number at a time.
+#[derive(Debug)]
+pub struct DetachedWork {
+    name: &'static str,
+    slots: Arc<Semaphore>,
+}
+
+/// The room for one piece of [`DetachedWork`].
+#[derive(Debug)]
+pub struct DetachedSlot {
+    name: &'static str,
+    permit: OwnedSemaphorePermit,
+}
+
+impl DetachedWork {
+    /// Allows `count_max` tasks of that name.
+    pub fn new(name: &'static str, count_max: usize) -> Self {
+        Self { name, slots: Arc::new(Semaphore::new(count_max)) }
+    }
+
+    /// `None` if the limit is reached.
+    pub fn reserve(&self) -> Option<DetachedSlot> {
+        let permit = Arc::clone(&self.slots).try_acquire_owned().ok()?;
+        Some(DetachedSlot { name: self.name, permit })
+    }
+}
+
+impl DetachedSlot {
+    /// Starts `work` at once, even if the result is never awaited: hyper drops a response's future
+    /// unpolled if the client has hung up. The receiver fails if `tasks` is stopped first.
+    pub fn start<T: Send + 'static>(
+        self,
+        tasks: &Tasks,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> oneshot::Receiver<T> {
+        let (sender, result) = oneshot::channel();
+        tasks.spawn_until_stopped(self.name, async move {
+            drop(sender.send(work.await));
+            drop(self.permit);
+        });
+        result
     }
 }
 

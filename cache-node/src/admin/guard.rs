@@ -5,6 +5,7 @@
 //! anything from the request.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,7 +18,7 @@ use serde_json::Value;
 use super::client::ControlRequest;
 use super::control::{ControlCall, ControlError, ControlRouter, Endpoint};
 use super::tokens::{SECRET_BYTES_MAX, Token, Tokens, Verb};
-use super::{JSON_TYPE, ListenerState, encoded_response, response};
+use super::{CALLS_MAX, JSON_TYPE, ListenerState, encoded_response, response};
 use crate::metrics::AdminRefusal;
 
 /// Path of the control calls.
@@ -27,8 +28,25 @@ pub(super) const BODY_BYTES_MAX: usize = 1024 * 1024;
 /// Deadline for receiving a body.
 const BODY_DEADLINE: Duration = Duration::from_secs(10);
 
-/// Answers a call under [`ROOT`].
-pub(super) async fn handle_call(
+/// Starts a call under [`ROOT`]. It is carried out even if its caller hangs up.
+pub(super) fn start_call(
+    request: Request<Incoming>,
+    peer: IpAddr,
+    shared: &Arc<ListenerState>,
+) -> impl Future<Output = Response<Full<Bytes>>> + use<> {
+    let own = Arc::clone(shared);
+    let call = async move { handle_call(request, peer, &own).await };
+    let started = shared.calls.reserve().map(|slot| slot.start(&shared.tasks, call));
+    async move {
+        let refuse = |why: &str| error_response(&ControlError::unavailable(why, "repeat the call"));
+        match started {
+            Some(response) => response.await.unwrap_or_else(|_| refuse("the call has failed")),
+            None => refuse(&format!("{CALLS_MAX} calls are running at this member")),
+        }
+    }
+}
+
+async fn handle_call(
     request: Request<Incoming>,
     peer: IpAddr,
     shared: &ListenerState,

@@ -50,6 +50,7 @@ pub mod tokens;
 pub mod waits;
 
 use std::convert::Infallible;
+use std::future::ready;
 use std::io;
 use std::net::{IpAddr, TcpListener};
 use std::sync::Arc;
@@ -57,6 +58,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt;
 use http::header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE};
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::Full;
@@ -83,12 +85,14 @@ pub(crate) use tls::client_tls;
 use crate::current::Current;
 use crate::metrics::{AdminMetrics, AdminRefusal, Metrics};
 use crate::refusals::LoggedRefusals;
-use crate::tasks::{self, Tasks};
+use crate::tasks::{self, DetachedWork, Tasks};
 use crate::tls::ServedTls;
 use tokens::Tokens;
 
 /// Most connections that are served at the same time; others wait in the listener's queue.
 const CONNECTIONS_MAX: usize = 64;
+/// Most control calls that run at the same time, including those whose callers have left.
+const CALLS_MAX: usize = 1_024;
 /// Largest request head in bytes.
 const HEAD_BYTES_MAX: usize = 16 * 1024;
 /// Deadline for receiving a request head.
@@ -145,6 +149,9 @@ struct ListenerState {
     refusals: LoggedRefusals<IpAddr, AdminRefusal>,
     clusters: page::ClusterReportCache,
     history: history::FiguresHistory,
+    /// The tasks of control calls. They end with the listener's runtime.
+    tasks: Tasks,
+    calls: DetachedWork,
 }
 
 /// The running listener. If this is dropped, it runs until the process ends.
@@ -191,7 +198,9 @@ async fn serve(
     let connections = Tasks::new();
     let free = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let (refusals, clusters, history) = Default::default();
-    let shared = Arc::new(ListenerState { state, refusals, clusters, history });
+    let calls = DetachedWork::new("admin-call", CALLS_MAX);
+    let tasks = Tasks::new();
+    let shared = Arc::new(ListenerState { state, refusals, clusters, history, tasks, calls });
     let recorded = shared.clone();
     connections.spawn_until_stopped("admin-history", async move {
         recorded.history.record(&recorded.state).await;
@@ -231,14 +240,15 @@ async fn serve_connection(
         Err(error) => return tracing::debug!(%error, "admin connection was not secured"),
     };
     let shared = &shared;
-    let service = service_fn(move |request: Request<Incoming>| async move {
-        Ok::<_, Infallible>(match request.uri().path() {
-            _ if is_refused => tls::refusal(),
-            path if path.starts_with(guard::ROOT) => {
-                guard::handle_call(request, peer, shared).await
-            }
-            _ => respond(&request, shared).await,
-        })
+    let service = service_fn(move |request: Request<Incoming>| {
+        let response = if is_refused {
+            ready(tls::refusal()).boxed()
+        } else if request.uri().path().starts_with(guard::ROOT) {
+            guard::start_call(request, peer, shared).boxed()
+        } else {
+            async move { respond(&request, shared).await }.boxed()
+        };
+        response.map(Ok::<_, Infallible>)
     });
     let served = http1::Builder::new()
         .timer(TokioTimer::new())

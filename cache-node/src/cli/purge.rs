@@ -10,7 +10,8 @@ mod report;
 use clap::Args;
 use http::Method;
 use serde_json::{Value, json};
-use shoal_http::names::is_name;
+use shoal_http::keys::purge_target;
+use shoal_http::names::{is_name, redact_message};
 
 use super::control::{ControlArgs, refusal_error};
 use super::exit::CliError;
@@ -76,7 +77,9 @@ pub(super) fn run(args: &PurgeArgs) -> Result<(), CliError> {
     let list = args.list()?;
     check_list(&list, purge_url_fault)?;
     check_prefixes(&args.prefix)?;
-    args.tag.iter().try_for_each(|tag| check_tag(tag))?;
+    for tag in &args.tag {
+        purge_target::read_tag(tag).map_err(CliError::usage)?;
+    }
     if let Some(site) = args.whole_site()
         && !args.yes
     {
@@ -142,7 +145,7 @@ impl PurgeArgs {
             .iter()
             .map(|entry| PendingPurge { line: entry.line, ..item(&entry.url, body(&entry.url)) });
         let prefixes = self.prefix.iter().map(|url| item(url, json!({ "prefix": url })));
-        let tag_body = |tag: &str| json!({ "tag": tag.replace("\\*", "*"), "site": self.site });
+        let tag_body = |tag: &str| json!({ "tag": tag, "site": self.site });
         let tags = self.tag.iter().map(|tag| item(tag, tag_body(tag)));
         let site = self.whole_site().map(|site| item(site, json!({ "site": site })));
         urls.chain(prefixes).chain(tags).chain(site).collect()
@@ -237,40 +240,14 @@ fn interrupted_error(
     CliError::run(format!("{text}Stopped after {done} of {} purges. {resume}", items.len()))
 }
 
-/// What is wrong with a URL to purge, if anything.
+/// What is wrong with a URL or a prefix to purge, if anything.
 fn purge_url_fault(url: &str) -> Option<String> {
-    find_url_fault(url).or_else(|| {
-        let under = url.strip_suffix('*')?.trim_end_matches('*');
-        let under = under.split(['?', '#']).next().unwrap_or(under);
-        Some(format!(
-            "{url:?} ends in an asterisk, which is not a wildcard in a URL; to purge everything under \
-             it, use --prefix {under}; if the URL has an asterisk, write %2A"
-        ))
-    })
-}
-
-/// Refuses a pattern, which would match no tag.
-fn check_tag(tag: &str) -> Result<(), CliError> {
-    if !tag.replace("\\*", "").contains('*') {
-        return Ok(());
-    }
-    Err(CliError::usage(format!(
-        "--tag {tag:?} has an asterisk, which is not a wildcard; name each tag, or leave --tag out \
-         to purge the whole site; if the tag has an asterisk, write \\*"
-    )))
+    find_url_fault(url).or_else(|| Some(purge_target::check_url(url).err()?.to_string()))
 }
 
 fn check_prefixes(prefixes: &[String]) -> Result<(), CliError> {
-    let asterisk = |url: &str| {
-        let under = url.strip_suffix('*')?.trim_end_matches('*');
-        Some(format!(
-            "--prefix {url:?} ends in an asterisk; a prefix covers everything under it without \
-             one: --prefix {under}"
-        ))
-    };
-    let faults =
-        prefixes.iter().map(|url| Some((None, find_url_fault(url).or_else(|| asterisk(url))?)));
-    UrlList::default().fail_on_faults(faults.flatten())
+    let faults = prefixes.iter().filter_map(|url| purge_url_fault(url));
+    UrlList::default().fail_on_faults(faults.map(|fault| (None, redact_message(&fault))))
 }
 
 #[cfg(test)]
@@ -339,14 +316,10 @@ mod tests {
     #[test]
     fn wildcards_are_refused_with_a_hint_to_use_prefix() {
         let message = purge_url_fault("http://d/a/*").unwrap();
-        assert!(message.contains("--prefix http://d/a/;"), "{message}");
-        assert!(purge_url_fault("http://d/a?b=*").unwrap().contains("--prefix http://d/a;"));
+        assert!(message.contains("purge the prefix http://d/a/ "), "{message}");
         assert!(purge_url_fault("d/a").unwrap().contains("has no scheme"));
-        for right in ["http://d/M*A*S*H", "http://d/a%2A", "http://d/a?", "http://d/a#b"] {
-            assert_eq!(purge_url_fault(right), None, "{right}");
-        }
         let told = check_prefixes(&["http://d/a/*".into()]).unwrap_err().text();
-        assert!(told.contains("without one: --prefix http://d/a/"), "{told}");
+        assert!(told.contains("purge the prefix http://d/a/ "), "{told}");
         assert!(check_prefixes(&["http://d/a/".into()]).is_ok());
     }
 
@@ -367,11 +340,5 @@ mod tests {
         let expected = "no leader\nStopped after 250 of 501 purges. Resume with: \
                         tail -n +251 \"urls.txt\" | shoal purge --file -\n";
         assert_eq!(message, expected);
-    }
-
-    #[test]
-    fn an_asterisk_in_a_tag_must_be_escaped() {
-        assert!(check_tag("t*").is_err() && check_tag("*-7").is_err());
-        assert!(check_tag("t1 t2").is_ok() && check_tag(r"route:/a/\*").is_ok());
     }
 }

@@ -78,6 +78,7 @@ mod publication;
 mod purges;
 mod quorum;
 mod ranges;
+mod received_purges;
 mod recipes;
 mod redirects;
 mod refusals;

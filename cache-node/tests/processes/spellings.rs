@@ -114,7 +114,7 @@ fn a_url_list_is_validated_first_and_purged_in_batches() {
     for (wrong, why) in [
         ("htp://d/typo", "is not an HTTP URL"),
         ("http://elsewhere.example/a", "no site serves"),
-        ("http://d/all/*", "--prefix http://d/all/"),
+        ("http://d/all/*", "purge the prefix http://d/all/ "),
     ] {
         let refused = purge(&format!("\u{feff}# changed\r\n{good}{wrong}\r\n"), &[]);
         assert_eq!(refused.code, Some(1), "{}", refused.output);

@@ -4322,7 +4322,7 @@ spec:
                       maxItems: 16
                       type: array
                     prefix:
-                      description: The beginning of the URLs of all objects to purge.
+                      description: A URL without a wildcard. Everything under it is purged, by whole path segments.
                       maxLength: 8192
                       nullable: true
                       pattern: ^https?://

@@ -78,7 +78,7 @@ pub struct PurgeItem {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^https?://"), length(max = 8_192))]
     pub url: Option<String>,
-    /// The beginning of the URLs of all objects to purge.
+    /// A URL without a wildcard. Everything under it is purged, by whole path segments.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^https?://"), length(max = 8_192))]
     pub prefix: Option<String>,

@@ -63,9 +63,10 @@ use crate::clock;
 use crate::current::Current;
 use crate::fetch::Fetcher;
 use crate::metrics::EdgeMetrics;
+use crate::tasks::DetachedWork;
 use crate::trace::RequestIds;
 use crate::usage::NameRecords;
-use handlers::purge::PurgeRefusals;
+use handlers::purge::{PURGE_REQUESTS_MAX, PurgeRefusals};
 use handlers::tunnel::Tunnels;
 use request::client_limiter::ClientLimiter;
 use request::signing_keys::SigningKeys;
@@ -143,6 +144,7 @@ pub struct Edge {
     /// Remaining connection slots, shared by all listeners.
     slots: Arc<Semaphore>,
     purge_refusals: PurgeRefusals,
+    purges: DetachedWork,
     signing_keys: SigningKeys,
     limiter: Arc<ClientLimiter>,
     tunnels: Tunnels,
@@ -178,6 +180,7 @@ impl Edge {
             secret,
             fetcher,
             purge_refusals: PurgeRefusals::default(),
+            purges: DetachedWork::new("purge-request", PURGE_REQUESTS_MAX),
             signing_keys: SigningKeys::default(),
             limiter: ClientLimiter::new(metrics.clone()),
             tunnels: Tunnels::new(metrics.tunnels.clone()),

@@ -43,7 +43,7 @@ use crate::clock;
 use crate::fetch::{self, FetchRequest, Fetched};
 use crate::metrics::ResponseSource;
 use crate::origin::append_member;
-use crate::trace;
+use crate::trace::{self, Trace};
 
 type ServiceResult = Result<Response<ClientBody>, Infallible>;
 /// A ready or pending response. Ready responses are stored inline, without allocation.
@@ -83,7 +83,8 @@ fn route_and_answer(
             return finisher.finish_now(edge, &request, reply);
         }
     };
-    if edge.signing_keys.is_outdated(&settled.site) && !has_reloaded {
+    let is_purge = admission::is_edge_purge(&settled.site, &settled.method);
+    if edge.signing_keys.is_outdated(&settled.site) && !has_reloaded && !is_purge {
         let site = Arc::clone(&settled.site);
         drop((settled, signed));
         let edge = Arc::clone(edge);
@@ -105,10 +106,36 @@ fn route_and_answer(
     drop(signed);
     let trace = finisher.request_trace.ensure_span(edge, &request, connection.secure);
     let edge = Arc::clone(edge);
+    if is_purge {
+        let reply = start_purge(&edge, request, client_request, trace);
+        return Either::Right(Box::pin(async move { finisher.finish(&edge, reply.await) }));
+    }
     Either::Right(Box::pin(async move {
         let reply = trace.carry(answer(&edge, request, &client_request, cached)).await;
         finisher.finish(&edge, reply)
     }))
+}
+
+/// Carries out a purge in a task of its own, since plug-ins hang up without waiting for the response.
+fn start_purge(
+    edge: &Arc<Edge>,
+    incoming: Request<ClientUpload>,
+    request: ClientRequest,
+    trace: Trace,
+) -> impl Future<Output = Reply> + use<> {
+    let started = edge.purges.reserve().map(|slot| {
+        let own_edge = Arc::clone(edge);
+        slot.start(edge.fetcher.tasks(), async move {
+            trace.carry(answer(&own_edge, incoming, &request, None)).await
+        })
+    });
+    async move {
+        let refuse = |detail| Reply::refused(StatusCode::SERVICE_UNAVAILABLE, detail);
+        match started {
+            Some(reply) => reply.await.unwrap_or_else(|_| refuse("not purged everywhere")),
+            None => refuse("too many purges"),
+        }
+    }
 }
 
 /// Counts a request against its client's limit and admits it, or returns the response that refuses it.

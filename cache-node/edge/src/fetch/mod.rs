@@ -18,7 +18,8 @@
 //! | `public` | finds out and records what guests may read |
 //! | `pins` | serves pinned responses |
 //! | `private` | sites whose origin authorises each client |
-//! | `purges` | requests purges, and invalidates written URLs |
+//! | `accepted_purge` | carries out a purge, also if its caller leaves or the tier is down |
+//! | `purges` | the results of purges; invalidates written URLs |
 //! | `records` | small objects that nodes write themselves |
 //! | `by_key` | gives a key's response the form that its client wants |
 //! | `compressed` | compressed copies of stored responses |
@@ -36,6 +37,7 @@
 //! This module must not depend on HTTP's wire format, on RPCs, or on which super-node is a key's
 //! home.
 
+mod accepted_purge;
 mod borrowed_uses;
 mod by_key;
 mod compressed;
@@ -70,6 +72,7 @@ use shoal_proto::ObjectId;
 use shoal_swarm::{CopyRoom, ExchangeClient, Fills, Gatherer, Peers};
 
 pub use crate::store::Hit;
+pub use accepted_purge::{AcceptedPurge, PurgeCoverage};
 pub use copy_receiver::{PULLED_COPIES_MAX, pull_copies};
 pub(crate) use heap::on_heap;
 pub use node_client::{NamedDocument, NodeClient};

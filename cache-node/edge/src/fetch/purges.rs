@@ -1,4 +1,4 @@
-//! Requests purges, and invalidates the URLs that clients write to.
+//! The results of purges, and the invalidation of the URLs that clients write to.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -7,12 +7,12 @@ use std::time::Duration;
 use shoal_http::pins::responses;
 use shoal_http::site::Site;
 use shoal_http::upstream::RequestPolicy;
+use shoal_proto::ObjectKey;
 use shoal_proto::wire::v1::PurgeReply;
-use shoal_proto::{ObjectKey, RpcError};
 
 use super::heap::on_heap;
 use super::{Fetcher, FetcherState};
-use crate::directory::{FenceRule, Invalidation, Matcher};
+use crate::directory::Invalidation;
 use crate::sweeper::PurgeSweeper;
 use crate::tasks::Tasks;
 
@@ -76,35 +76,6 @@ impl Fetcher {
     /// The sweeper that this read path's writes are coordinated with. The node must run it.
     pub fn sweeper(&self) -> Arc<PurgeSweeper> {
         Arc::clone(&self.inner.sweeper)
-    }
-
-    /// Purges the URL of that key with all its variants; returns when no node serves it any more.
-    ///
-    /// # Errors
-    /// When the tier could not commit it in time.
-    pub async fn purge(
-        &self,
-        site: &Site,
-        key: ObjectKey,
-        soft: bool,
-    ) -> Result<PurgeResult, RpcError> {
-        let found = !site.key.depends_only_on_url() || self.is_known(site, key).await;
-        let matchers = self.inner.purge_target(site, key).matchers();
-        let rules = matchers.map(|matcher| FenceRule { matcher, soft });
-        let replies = self.inner.directory.purge_together(&rules, 0).await?;
-        Ok(PurgeResult { found, ..PurgeResult::merge(replies.into_iter().map(PurgeResult::from)) })
-    }
-
-    /// Purges the objects that match; returns when no node serves them any more.
-    ///
-    /// # Errors
-    /// When the tier could not commit it in time.
-    pub async fn purge_matching(
-        &self,
-        matcher: Matcher,
-        soft: bool,
-    ) -> Result<PurgeResult, RpcError> {
-        self.inner.directory.purge(&FenceRule { matcher, soft }).await.map(PurgeResult::from)
     }
 
     /// Makes all nodes drop the object of a key and its variants. Waits less than a second for that.

@@ -26,6 +26,20 @@ const FORWARDED: HeaderName = http::header::FORWARDED;
 /// Headers that some origins prefer to the scheme and port in the forwarding headers above.
 const SCHEME_AND_PORT_OVERRIDES: [&str; 4] =
     ["x-forwarded-port", "x-forwarded-scheme", "x-forwarded-ssl", "x-scheme"];
+/// Headers with which proxies, load balancers and CDNs name their client or themselves.
+const CLIENT_HEADERS: [&str; 11] = [
+    "cdn-loop",
+    "cf-connecting-ip",
+    "fastly-client-ip",
+    "forwarded",
+    "true-client-ip",
+    "via",
+    "x-client-ip",
+    "x-envoy-external-address",
+    "x-forwarded-for",
+    "x-original-forwarded-for",
+    "x-real-ip",
+];
 /// Longest name in `address_header`, in bytes.
 const NAME_BYTES_MAX: usize = 64;
 
@@ -128,7 +142,7 @@ impl ForwardedRules {
         Self { send: ForwardedHeaders::None, ..self.clone() }
     }
 
-    /// The client's address for logs, purges and limits: that of its `connection`, or the one that
+    /// The client's address for logs and limits: that of its `connection`, or the one that
     /// trusted proxies state in the site's `address_header`. `None` if they state an invalid one.
     pub fn client_address(
         &self,
@@ -140,6 +154,24 @@ impl ForwardedRules {
             None => connection,
         };
         address.map(|address| address.to_canonical())
+    }
+
+    /// The address whose rights a request has: that of its `connection`, unless a proxy has forwarded it.
+    /// A forwarded request has those of its first sender, if trusted proxies vouch for that address and it
+    /// is not one of theirs.
+    pub fn find_sender(&self, headers: &HeaderMap, connection: Option<IpAddr>) -> Option<IpAddr> {
+        let connection = connection?;
+        let has = |name: &str| headers.contains_key(name);
+        let is_forwarded = CLIENT_HEADERS.into_iter().any(has)
+            || self.address_header.as_ref().is_some_and(|name| has(name.as_str()))
+            || (self.trusts(connection) && (has(PROTO.as_str()) || has(HOST.as_str())));
+        if !is_forwarded {
+            return Some(connection);
+        }
+        let name = self.address_header.as_ref()?;
+        let client = find_client_address(headers, name, connection, |it| self.trusts(it))?;
+        let first = find_client_address(headers, name, connection, |_| true)?;
+        (self.trusts(connection) && client == first && !self.trusts(client)).then_some(client)
     }
 
     fn trusts(&self, address: IpAddr) -> bool {

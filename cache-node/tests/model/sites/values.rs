@@ -100,7 +100,8 @@ const VALUES: &[(&str, &str)] = &[
         r#"["apt", "cargo", "conda", "dnf", "go", "helm", "huggingface", "maven", "npm",
                    "ollama", "pypi", "registry", "s3"]"#,
     ),
-    ("purge.from", r#"[["127.123.0.0/16"]]"#),
+    // Bob's range, and that of the load balancers, whose rights no visitor may get.
+    ("purge.from", r#"[["127.123.0.0/16", "127.130.0.0/15"]]"#),
     ("purge.pass_tags_to", r#"[["127.122.0.0/16"]]"#),
     ("registries", r#"[["second.test=http://{spare}"]]"#),
     ("request_headers.remove", r#"[["x-debug"], ["x-tenant"]]"#),

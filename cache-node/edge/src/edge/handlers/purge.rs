@@ -2,7 +2,7 @@
 //! if the site allows it.
 //!
 //! Invariants: purges are disabled unless a site configures who may use them. A client is
-//! identified by its trusted address. The response is sent only after all nodes have stopped
+//! identified by its own address, never by its proxy's. The response is sent only after all nodes have stopped
 //! serving what the request names. Logs contain the name of the client's token, never its address,
 //! a path or a tag. These methods never reach an origin, unless a site lists them among its methods
 //! and does not use them for purges.
@@ -11,7 +11,6 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use futures::future::try_join_all;
 use futures::{StreamExt, TryStreamExt, stream};
 use http::header::AUTHORIZATION;
 use http::{HeaderName, HeaderValue, StatusCode};
@@ -28,15 +27,19 @@ use crate::edge::request::client_request::ClientRequest;
 use crate::edge::request::route;
 use crate::edge::request::settled::RequestParts;
 use crate::edge::response::respond::Reply;
-use crate::fetch::PurgeResult;
+use crate::fetch::{AcceptedPurge, PurgeCoverage, PurgeResult};
 use crate::refusals::LoggedRefusals;
 
+/// Most requests that a node carries out at the same time. Further ones get 503.
+pub(crate) const PURGE_REQUESTS_MAX: usize = 8_192;
 /// Most targets of one request that are purged at the same time.
 const CONCURRENT_PURGES_MAX: usize = 128;
 /// `hard` (the default), or `soft`: the object becomes stale instead of being removed.
 const KIND: HeaderName = HeaderName::from_static("shoal-purge");
 /// The caller name logged for clients that are allowed by their address.
 const BY_ADDRESS: &str = "(an address)";
+const FORWARDED_REMEDY: &str = "a proxy in purge.from has forwarded it; send it to a node directly, \
+     use a token, or let forwarded.trust and forwarded.address_header identify its client";
 /// The scheme of control tokens.
 const BEARER: &str = "bearer ";
 
@@ -79,7 +82,11 @@ pub(crate) async fn handle(edge: &Edge, request: &ClientRequest) -> Reply {
         if let Some(client) = request.connection_address
             && edge.purge_refusals.is_first(client, name.to_owned())
         {
-            tracing::warn!(site = name, "a PURGE request was refused");
+            if site.purge.allows(client) {
+                tracing::warn!(site = name, "a PURGE request was refused: {FORWARDED_REMEDY}");
+            } else {
+                tracing::warn!(site = name, "a PURGE request was refused");
+            }
         }
         return Reply::refused(StatusCode::FORBIDDEN, "not allowed to purge");
     };
@@ -119,8 +126,13 @@ async fn purge_all(
 ) -> Reply {
     let site = request.site.name();
     let count = targets.len();
-    let purges =
-        stream::iter(targets).map(|target| purge_and_record(edge, request, target, soft, caller));
+    // All are accepted before the first runs, since a failure ends the loop.
+    let accept = |target: PurgeTarget| {
+        (AcceptedPurge::new(&edge.fetcher, find_coverage(edge, request, &target), soft), target)
+    };
+    let accepted: Vec<_> = targets.into_iter().map(accept).collect();
+    let purges = stream::iter(accepted)
+        .map(|(purge, target)| purge_and_record(edge, request, purge, target, soft, caller));
     let purged = match purges.buffer_unordered(CONCURRENT_PURGES_MAX).try_collect::<Vec<_>>().await
     {
         Ok(purges) => PurgeResult::merge(purges),
@@ -145,6 +157,7 @@ async fn purge_all(
 async fn purge_and_record(
     edge: &Edge,
     request: &ClientRequest,
+    purge: AcceptedPurge,
     target: PurgeTarget,
     soft: bool,
     caller: &str,
@@ -162,37 +175,28 @@ async fn purge_and_record(
         Some(history) => Some(history.begin_purge(caller, by, soft, site.name(), &shown).await),
         None => None,
     };
-    let purged = purge_target(edge, request, target, soft).await;
+    let purged = purge.run().await;
     if let Some(event) = event {
         event.finish(purged.is_ok()).await;
     }
     purged
 }
 
-async fn purge_target(
-    edge: &Edge,
-    request: &ClientRequest,
-    target: PurgeTarget,
-    soft: bool,
-) -> Result<PurgeResult, RpcError> {
+fn find_coverage(edge: &Edge, request: &ClientRequest, target: &PurgeTarget) -> PurgeCoverage {
     let site = &request.site;
     let name = request.site.name();
-    let matchers = match target {
+    PurgeCoverage::Matching(match target {
         PurgeTarget::Url(url) => {
-            let keys = request.purged_keys(edge, &url).into_iter();
-            let purges = keys.map(|key| edge.fetcher.purge(site, key, soft));
-            return try_join_all(purges).await.map(PurgeResult::merge);
+            return PurgeCoverage::Keys(Arc::clone(site), request.purged_keys(edge, url));
         }
         PurgeTarget::Prefix(path) => {
-            let labels = label::prefix_labels(&edge.secret, site, &path).into_iter();
+            let labels = label::prefix_labels(&edge.secret, site, path).into_iter();
             labels.map(|label| Matcher::Prefix(name.to_owned(), label)).collect()
         }
         PurgeTarget::Tag(tag) => {
-            vec![Matcher::Tag(name.to_owned(), label::tag_label(&edge.secret, name, &tag))]
+            vec![Matcher::Tag(name.to_owned(), label::tag_label(&edge.secret, name, tag))]
         }
-    };
-    let purges = matchers.into_iter().map(|matcher| edge.fetcher.purge_matching(matcher, soft));
-    try_join_all(purges).await.map(PurgeResult::merge)
+    })
 }
 
 /// Returns the caller's name for the log, if the caller may purge all the paths in `scopes`.
@@ -202,7 +206,7 @@ fn authorized_caller(
     scopes: &BTreeSet<&str>,
 ) -> Option<String> {
     let site = &request.site;
-    if request.client_address.is_some_and(|client| site.purge.allows(client)) {
+    if request.purge_sender.is_some_and(|sender| site.purge.allows(sender)) {
         return Some(BY_ADDRESS.to_owned());
     }
     let TokenPurges(authorize) = edge.token_purges.as_ref()?;

@@ -85,6 +85,8 @@ pub(crate) struct RequestParts<'a> {
     pub(crate) connection_address: Option<IpAddr>,
     /// The client's address, as far as the site trusts the proxies in between.
     pub(crate) client_address: Option<IpAddr>,
+    /// For a purge, the address whose rights it has. That is never the address of a proxy.
+    pub(crate) purge_sender: Option<IpAddr>,
     /// Whether the cache may answer.
     pub(crate) uses_cache: bool,
 }
@@ -135,6 +137,7 @@ impl<'a> SettledRequest<'a> {
             target = Cow::Owned(site.key.target(&target).into_owned());
         }
         let routed = RoutedRequest { site: &site, method, target: &target, has_body, is_own_host };
+        let find_sender = || site.forwarded.find_sender(sent, observed.address);
         let parts = RequestParts {
             uses_cache: routed.settle_headers(&mut headers),
             method: method.clone(),
@@ -142,6 +145,7 @@ impl<'a> SettledRequest<'a> {
             secure: front.secure,
             connection_address: observed.address,
             client_address: site.forwarded.client_address(sent, observed.address),
+            purge_sender: site.is_purge(method).then(find_sender).flatten(),
             target,
             headers,
             site,
@@ -161,6 +165,7 @@ impl<'a> SettledRequest<'a> {
             secure: self.0.secure,
             connection_address: self.0.connection_address,
             client_address: self.0.client_address,
+            purge_sender: self.0.purge_sender,
             uses_cache: self.0.uses_cache,
         })
     }

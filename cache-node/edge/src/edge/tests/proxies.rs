@@ -109,12 +109,39 @@ async fn only_the_address_that_a_trusted_proxy_states_may_purge() {
     for target in ["/x", "/v2/x?ns=lab"] {
         for (lines, status) in [
             ("", 404),
-            ("X-Forwarded-For: 203.0.113.9, 192.0.2.7\r\n", 404),
+            ("X-Forwarded-For: 192.0.2.7\r\n", 404),
+            ("X-Forwarded-For: 192.0.2.7, 127.0.0.1\r\n", 404),
+            // Here 192.0.2.7 is a further proxy.
+            ("X-Forwarded-For: 203.0.113.9, 192.0.2.7\r\n", 403),
+            // A load balancer has replaced the visitor's address by one of the cluster.
+            ("X-Forwarded-For: 127.0.0.1\r\n", 403),
+            ("X-Real-IP: 203.0.113.9\r\n", 403),
             ("X-Forwarded-For: 192.0.2.7, 203.0.113.9\r\n", 403),
             ("X-Forwarded-For: 192.0.2.7, unknown\r\n", 403),
         ] {
             let request = format!("PURGE {target} HTTP/1.1\r\nHost: a.test\r\n{lines}\r\n");
             assert_eq!(rig.send(&request).await.status(), status, "{request}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_forwarded_request_never_has_the_rights_of_its_proxy() {
+    let from = "purge.from = [\"127.0.0.0/8\"]\n";
+    for (trust, with_scheme) in [("", 404), ("forwarded.trust = [\"127.0.0.0/8\"]", 403)] {
+        let rig = start_rig(&format!("{from}{trust}")).await;
+        for (lines, status) in [
+            ("", 404),
+            ("X-Forwarded-For: 203.0.113.9\r\n", 403),
+            ("X-Forwarded-For: 127.0.0.1\r\n", 403),
+            ("Forwarded: for=203.0.113.9\r\n", 403),
+            ("X-Real-IP: 203.0.113.9\r\n", 403),
+            ("Via: 1.1 proxy\r\n", 403),
+            // Sidecars and plug-ins state a scheme too.
+            ("X-Forwarded-Proto: https\r\n", with_scheme),
+        ] {
+            let request = format!("PURGE /x HTTP/1.1\r\nHost: a.test\r\n{lines}\r\n");
+            assert_eq!(rig.send(&request).await.status(), status, "{trust}: {request}");
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Invalidates URLs after clients' writes. Unlike a purge, an invalidation cannot fail: its caller
 //! waits briefly, and it stays queued until the tier has committed it, also across restarts.
-//! While the session fails, nodes also pass it to each other (`witness`).
+//! While the session fails, nodes also pass it to each other (`witness`). A purge that has failed is
+//! completed in the same way.
 //!
 //! | file | purpose |
 //! |---|---|
@@ -95,6 +96,16 @@ impl Directory {
             _ = tokio::time::timeout(ms(WAIT_MS.into()), finished) => {}
             _ = saved.wait_for(|saved| *saved >= version), if !self.has_session_lease() => {}
         }
+    }
+
+    /// Queues the fences of a purge that has not succeeded, like those of a write.
+    pub fn queue_purge(&self, rules: Vec<FenceRule>) {
+        let mut queue = self.invalidations.queue.lock();
+        rules.iter().for_each(|rule| queue.adopt(rule.clone()));
+        if self.is_session_failing() {
+            self.record_uncommitted(rules);
+        }
+        self.invalidations.added.notify_one();
     }
 
     /// The invalidations that the tier has not committed, as of the last write of their file.

@@ -136,7 +136,7 @@ impl InvalidationQueue {
         }
     }
 
-    /// Queues a peer's entry. A key names no site, but the entry for its variants does.
+    /// Queues a fence for which nobody waits. A key names no site, but the entry for its variants does.
     pub(super) fn adopt(&mut self, rule: FenceRule) {
         if !self.is_full() {
             self.fences.push(rule, Vec::new());
