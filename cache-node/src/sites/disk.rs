@@ -1,9 +1,10 @@
-//! The last known table of sites, as a JSON file in the data directory.
+//! The last known table of sites, and the sites' first settings, as JSON files in the data directory.
 
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use shoal_http::site::FirstSettings;
 use shoal_proto::wire::v1::{self, SiteSource};
 
 use crate::files::{self, PLAIN_MODE};
@@ -67,5 +68,20 @@ pub(super) fn write(path: &Path, table: v1::SiteTable) -> Result<(), String> {
         removed: table.removed.into_iter().map(removed).collect(),
     };
     let text = serde_json::to_vec(&table).map_err(|error| error.to_string())?;
+    files::write_atomically(path, &text, PLAIN_MODE).map_err(|error| error.to_string())
+}
+
+/// Reads the first settings; they are empty if there is no such file.
+pub(super) fn read_first(path: &Path) -> Result<FirstSettings, String> {
+    let text = files::read_small(path).map_err(|error| error.to_string())?;
+    serde_json::from_str(text.as_deref().unwrap_or("{}")).map_err(|error| error.to_string())
+}
+
+/// Writes the first settings, unless they are empty or were written before.
+pub(super) fn write_first(path: &Path, first: &FirstSettings) -> Result<(), String> {
+    if first.is_empty() || read_first(path).is_ok_and(|stored| !stored.is_empty()) {
+        return Ok(());
+    }
+    let text = serde_json::to_vec(first).map_err(|error| error.to_string())?;
     files::write_atomically(path, &text, PLAIN_MODE).map_err(|error| error.to_string())
 }

@@ -30,7 +30,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use shoal_http::site::{SiteConfig, Sites};
+use shoal_http::site::{FirstSettings, SiteConfig, Sites};
 use shoal_proto::wire::v1::{self, SiteSource};
 use shoal_proto::{ErrorKind, RpcError};
 use tokio::sync::watch;
@@ -49,6 +49,8 @@ use served::{ServedSites, SiteNotice};
 const SEED_PAUSE_MS: u64 = 1_000;
 /// Name of the file in the data directory.
 const FILE: &str = "sites.json";
+/// Name of the file with the [`FirstSettings`], beside it.
+const FIRST_FILE: &str = "sites-first.json";
 
 /// Keeps the sites of this node up to date.
 pub(crate) struct SiteKeeper {
@@ -66,6 +68,8 @@ pub(crate) struct SiteKeeper {
 struct SiteKeeperState {
     table: v1::SiteTable,
     served: ServedSites,
+    /// Those of the first table that had sites.
+    first: FirstSettings,
     /// Messages that were already logged.
     logged: BTreeSet<SiteNotice>,
 }
@@ -87,10 +91,17 @@ impl SiteKeeper {
             None
         });
         let table = table.unwrap_or_default();
-        let served = served::resolve(&table, &file, &[]);
+        let reading = path.with_file_name(FIRST_FILE);
+        let read = tasks::blocking("sites", move || disk::read_first(&reading)).await;
+        let mut first = read.map_err(|lost| lost.to_string()).flatten().unwrap_or_else(|error| {
+            tracing::warn!(error, "cannot read {FIRST_FILE}; recording the current sites instead");
+            FirstSettings::default()
+        });
+        let served = served::resolve(&table, &file, &[], &first);
+        record_first(&mut first, &table, &served);
         let current = Arc::new(Current::new(served.sites.clone()));
         let revision = table.revision;
-        let state = Mutex::new(SiteKeeperState { table, served, logged: BTreeSet::new() });
+        let state = Mutex::new(SiteKeeperState { table, served, first, logged: BTreeSet::new() });
         let applied = watch::Sender::new(revision);
         let keeper = Self { current, file, path, state, applied, is_ahead: false.into(), metrics };
         keeper.update_site_metrics(&keeper.state.lock().served);
@@ -131,7 +142,8 @@ impl SiteKeeper {
             self.applied.send_replace(state.table.revision);
             return false;
         }
-        let served = served::resolve(&table, &self.file, &state.served.configs);
+        let served = served::resolve(&table, &self.file, &state.served.configs, &state.first);
+        record_first(&mut state.first, &table, &served);
         self.update_site_metrics(&served);
         self.current.set(served.sites.clone());
         let revision = table.revision;
@@ -143,7 +155,7 @@ impl SiteKeeper {
             }
         }
         let is_complete = served.is_complete;
-        *state = SiteKeeperState { table, served, logged: std::mem::take(&mut state.logged) };
+        (state.table, state.served) = (table, served);
         drop(state);
         self.applied.send_replace(revision);
         is_complete
@@ -189,7 +201,12 @@ impl SiteKeeper {
         if table.revision == 0 {
             return;
         }
-        let written = tasks::blocking("sites", move || disk::write(&path, table)).await;
+        let first = self.state.lock().first.clone();
+        let write = move || {
+            disk::write_first(&path.with_file_name(FIRST_FILE), &first)?;
+            disk::write(&path, table)
+        };
+        let written = tasks::blocking("sites", write).await;
         if let Err(error) = written.map_err(|lost| lost.to_string()).flatten() {
             let path = self.path.display();
             tracing::error!(%path, error, "cannot save the sites; a start without the tier will use older ones");
@@ -257,6 +274,12 @@ impl SiteKeeper {
                 false
             }
         }
+    }
+}
+
+fn record_first(first: &mut FirstSettings, table: &v1::SiteTable, served: &ServedSites) {
+    if first.is_empty() && !table.sites.is_empty() {
+        *first = FirstSettings::new(&served.sites);
     }
 }
 

@@ -4,7 +4,7 @@
 use std::collections::{BTreeSet, HashSet};
 
 use shoal_http::config::void_patterns::find_void_patterns;
-use shoal_http::site::{SiteConfig, Sites, list_site_warnings};
+use shoal_http::site::{FirstSettings, SiteConfig, Sites, list_site_warnings};
 use shoal_proto::wire::v1;
 
 use crate::config::definition;
@@ -59,7 +59,7 @@ impl SiteNotice {
             ),
             Self::VoidPattern { why } => tracing::warn!(
                 why,
-                "a site's setting has no effect: correct it with `shoal site set`, and purge the site"
+                "a site's setting has no effect: correct it with `shoal site set`"
             ),
             Self::LikelyMistake { warning } => tracing::warn!("{warning}"),
             Self::Clashes { site, host } => tracing::error!(
@@ -86,6 +86,7 @@ pub(super) fn resolve(
     table: &v1::SiteTable,
     file: &[SiteConfig],
     before: &[SiteConfig],
+    first: &FirstSettings,
 ) -> ServedSites {
     let mut notices = BTreeSet::new();
     let mut is_complete = true;
@@ -129,12 +130,12 @@ pub(super) fn resolve(
         notices.insert(notice);
     }
     configs.extend(pending.iter().cloned());
-    let sites = match Sites::new(configs.clone()) {
+    let sites = match Sites::with_first_settings(configs.clone(), first) {
         Ok(sites) => sites,
         Err(_) => {
             is_complete = false;
             configs = drop_conflicting(configs, &mut notices);
-            Sites::new(configs.clone()).unwrap_or_default()
+            Sites::with_first_settings(configs.clone(), first).unwrap_or_default()
         }
     };
     ServedSites { sites, configs, pending, is_complete, notices }

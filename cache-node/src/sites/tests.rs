@@ -34,12 +34,12 @@ fn names(sites: &[SiteConfig]) -> Vec<&str> {
 #[test]
 fn index_overrides_the_file() {
     let file = [site("docs", "old.test"), site("apt", "apt.test"), site("gone", "gone.test")];
-    let served = served::resolve(&v1::SiteTable::default(), &file, &[]);
+    let served = served::resolve(&v1::SiteTable::default(), &file, &[], &FirstSettings::default());
     assert_eq!(names(&served.pending), ["docs", "apt", "gone"], "the index has no sites yet");
     assert!(served.sites.find("old.test").is_some());
 
     let known = table(&[indexed("docs", "new.test", 7)], &[("gone", 9)]);
-    let served = served::resolve(&known, &file, &[]);
+    let served = served::resolve(&known, &file, &[], &FirstSettings::default());
     assert_eq!(
         (names(&served.configs), names(&served.pending)),
         (vec!["docs", "apt"], vec!["apt"])
@@ -55,7 +55,12 @@ fn index_overrides_the_file() {
     assert_eq!(notices, expected);
     assert!(served.is_complete);
 
-    let same = served::resolve(&table(&[indexed("docs", "old.test", 7)], &[]), &file[..1], &[]);
+    let same = served::resolve(
+        &table(&[indexed("docs", "old.test", 7)], &[]),
+        &file[..1],
+        &[],
+        &FirstSettings::default(),
+    );
     assert!(same.notices.is_empty() && same.pending.is_empty());
 }
 
@@ -64,7 +69,7 @@ fn stored_site_with_a_void_pattern_is_served_with_a_warning() {
     let keys = br#"{"hosts": ["a.test"], "origin": "http://o", "path": [{"glob": "/(a|b)/*"}]}"#;
     let stored =
         v1::SiteDefinition { definition: keys.to_vec().into(), ..indexed("a", "a.test", 7) };
-    let served = served::resolve(&table(&[stored], &[]), &[], &[]);
+    let served = served::resolve(&table(&[stored], &[]), &[], &[], &FirstSettings::default());
     assert!(served.is_complete && served.sites.find("a.test").is_some());
     assert!(matches!(served.notices.first(), Some(SiteNotice::VoidPattern { .. })));
 }
@@ -72,7 +77,8 @@ fn stored_site_with_a_void_pattern_is_served_with_a_warning() {
 #[test]
 fn file_site_with_a_taken_host_is_not_served() {
     let known = table(&[indexed("docs", "Docs.test", 7)], &[]);
-    let served = served::resolve(&known, &[site("mine", "docs.test")], &[]);
+    let served =
+        served::resolve(&known, &[site("mine", "docs.test")], &[], &FirstSettings::default());
     let notice = SiteNotice::Clashes { site: "mine".to_owned(), host: "docs.test".to_owned() };
     assert_eq!(served.notices, [notice].into());
     assert_eq!((served.pending.len(), served.configs.len()), (0, 1));
@@ -86,14 +92,15 @@ fn unreadable_site_keeps_its_previous_definition() {
         ..indexed(name, "x.test", 8)
     };
     let known = table(&[unreadable("docs"), unreadable("new"), indexed("apt", "apt.test", 7)], &[]);
-    let served = served::resolve(&known, &[], &[site("docs", "docs.test")]);
+    let served =
+        served::resolve(&known, &[], &[site("docs", "docs.test")], &FirstSettings::default());
     assert!(!served.is_complete);
     assert_eq!(names(&served.configs), ["docs", "apt"]);
     assert_eq!(served.notices.len(), 2, "{:?}", served.notices);
     assert!(served.sites.find("docs.test").is_some());
     // Two conflicting sites should never be written; if they are, the first is still served.
     let both = table(&[indexed("docs", "a.test", 7), indexed("apt", "a.test", 8)], &[]);
-    let served = served::resolve(&both, &[], &[]);
+    let served = served::resolve(&both, &[], &[], &FirstSettings::default());
     assert_eq!((names(&served.configs), served.is_complete), (vec!["docs"], false));
 }
 

@@ -22,6 +22,7 @@ mod bulky_objects;
 mod busy_nodes;
 mod caller_secrets;
 mod certificates;
+mod changed_sites;
 mod client_features;
 mod client_tls;
 mod clocks;

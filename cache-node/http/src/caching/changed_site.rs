@@ -2,9 +2,12 @@
 //! an earlier release.
 //!
 //! Invariants: a response never lives longer than both the old and the current settings allow. A
-//! longer lifetime applies after the next validation.
+//! longer lifetime applies after the next validation. No change of a site needs a purge.
+//!
+//! Decided: a response is validated where a `304` settles the doubt, and otherwise fetched again. A validator
+//! of one origin says nothing about another, and an origin may give the pages of all users the same one.
 
-use http::header::CACHE_CONTROL;
+use http::header::{CACHE_CONTROL, CONTENT_ENCODING};
 use http::{HeaderMap, Method, StatusCode};
 use shoal_proto::{Freshness, ObjectHead};
 
@@ -13,9 +16,10 @@ use super::directives::ResponseDirectives;
 use super::freshness::{ExchangeTimes, freshness, is_confirmed_per_use, is_immutable};
 use super::serve::is_ever_fresh;
 use super::storable::{RequestFacts, ResponseFacts, storable};
+use crate::config::rules::LifetimeMode;
 use crate::message::hop;
-use crate::rewrite::follow;
-use crate::site::{SettingGroup, Site};
+use crate::rewrite::{follow, links};
+use crate::site::{SettingGroup, Site, StampChanges, has_anonymous_mark};
 
 /// How a stored response may be used under the site's current settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,8 +53,8 @@ fn has_other_requester(site: &Site, head: &ObjectHead) -> bool {
     !site.origin_authorizes() && site.stamp.has_changed(SettingGroup::Requester, head) == Some(true)
 }
 
-/// Whether a pinned response must not be served: it was fetched with other credentials or key settings,
-/// or was shareable only under a setting that the site no longer has.
+/// Whether a pinned response must not be served: it was fetched from another source or with other credentials
+/// or key settings, purges would miss it, or it was shareable only under a setting that the site no longer has.
 pub fn is_pin_closed(site: &Site, head: &ObjectHead) -> bool {
     let is_forbidden = || {
         let headers = hop::from_stored(&head.headers);
@@ -58,17 +62,75 @@ pub fn is_pin_closed(site: &Site, head: &ObjectHead) -> bool {
             || sets_personal_cookie(site, &headers)
             || site.stamp.may_hide_cookie(head)
     };
+    let changes = site.find_stamp_changes(&head.headers);
+    let is_outdated = is_unfit(site, head, changes) || has_unknown_tags(site, head, changes);
     site.stamp.has_changed(SettingGroup::Requester, head) == Some(true)
+        || (is_outdated && site.rules.lifetimes != LifetimeMode::Immutable)
         || (!site.origin_authorizes() && is_forbidden())
 }
 
 /// Judges a stored response by the site's current settings.
 #[inline]
 pub fn judge_stored(site: &Site, head: &ObjectHead) -> SiteVerdict {
-    if site.stamp.is_on(head) || (site.origin_authorizes() && is_immutable(&head.freshness)) {
-        return SiteVerdict::Usable(head.freshness);
+    let as_stored = SiteVerdict::Usable(head.freshness);
+    if site.origin_authorizes() && is_immutable(&head.freshness) {
+        return as_stored;
     }
-    judge_changed(site, head)
+    let verdict = if site.stamp.is_on(head) { as_stored } else { judge_changed(site, head) };
+    let changes = site.find_stamp_changes(&head.headers);
+    if changes == StampChanges::default() {
+        verdict
+    } else {
+        restrict(site, head, changes, verdict)
+    }
+}
+
+/// Restricts a verdict by the changes in the stamp's second line.
+#[cold]
+fn restrict(
+    site: &Site,
+    head: &ObjectHead,
+    changes: StampChanges,
+    verdict: SiteVerdict,
+) -> SiteVerdict {
+    let is_unfit = is_unfit(site, head, changes)
+        || changes.passed_tags
+        || (changes.handling && has_unreadable_links(site, head));
+    let Some(freshness) = verdict.freshness().filter(|_| !is_unfit) else {
+        return SiteVerdict::Unusable;
+    };
+    // A header or cookie that counted as harmless may now keep its request out of the cache.
+    let may_be_personal = changes.exclusions
+        && !site.origin_authorizes()
+        && site.stamp.has_changed(SettingGroup::Credentials, head) == Some(true);
+    if may_be_personal || has_unknown_tags(site, head, changes) {
+        SiteVerdict::Unconfirmed(Freshness { never_stale: true, ..freshness })
+    } else if changes.handling {
+        SiteVerdict::Unconfirmed(freshness)
+    } else {
+        verdict
+    }
+}
+
+/// Whether no validation can make a response fit the site: it has another source, it may be the page of a
+/// user who now bypasses the cache, or its tags are lost. Private content is stored without unknown headers.
+fn is_unfit(site: &Site, head: &ObjectHead, changes: StampChanges) -> bool {
+    let is_excluded = changes.exclusions && !has_anonymous_mark(&head.headers);
+    changes.source || if site.origin_authorizes() { changes.tags } else { is_excluded }
+}
+
+/// Whether a response has tags that got no labels, so that a purge may have missed it. The headers whose
+/// tags did get labels were not stored.
+fn has_unknown_tags(site: &Site, head: &ObjectHead, changes: StampChanges) -> bool {
+    changes.tags && site.rules.tags.iter().any(|name| head.header(name.as_str()).is_some())
+}
+
+/// Whether a response is a compressed document, whose links the site would otherwise rewrite.
+fn has_unreadable_links(site: &Site, head: &ObjectHead) -> bool {
+    let mut headers = hop::from_stored(&head.headers);
+    let is_rewritten = links::is_document(site, head.status, &headers);
+    headers.remove(CONTENT_ENCODING);
+    !is_rewritten && links::is_document(site, head.status, &headers)
 }
 
 #[cold]

@@ -5,16 +5,21 @@ use std::sync::Arc;
 use super::*;
 use crate::caching::vary;
 use crate::headers_tests::{headers, stored};
-use crate::site::Sites;
+use crate::site::{FirstSettings, Sites, may_be_anonymous};
 
 const FRESH: &str = "etag: \"1\" | cache-control: max-age=600";
 const UNDATED: &str = "etag: \"1\"";
 const OPEN: &str =
     "credentials = { scheme = \"bearer\", secret = \"s\", everyone_may_read = true }";
 
+fn build_sites(keys: &str, first: &FirstSettings) -> Sites {
+    let origin = if keys.starts_with("origin =") { "" } else { "origin = 'http://o'" };
+    let text = format!("name = 'a'\nhosts = ['*']\n{origin}\n{keys}");
+    Sites::with_first_settings(vec![toml::from_str(&text).unwrap()], first).unwrap()
+}
+
 fn site(keys: &str) -> Arc<Site> {
-    let text = format!("name = \"a\"\nhosts = [\"*\"]\norigin = \"http://o\"\n{keys}");
-    Sites::new(vec![toml::from_str(&text).unwrap()]).unwrap().get("a").unwrap()
+    build_sites(keys, &FirstSettings::default()).get("a").unwrap()
 }
 
 /// A response as an earlier release stored it at time 0.
@@ -26,10 +31,22 @@ fn store_unstamped(keys: &str, lines: &str) -> ObjectHead {
     ObjectHead { headers, freshness, ..stored(&[]) }
 }
 
+fn store(keys: &str, lines: &str, is_anonymous: bool) -> ObjectHead {
+    let mut head = store_unstamped(keys, lines);
+    head.headers.extend(site(keys).stamp.to_headers(is_anonymous));
+    head
+}
+
 fn judge(before: &str, lines: &str, after: &str) -> SiteVerdict {
+    judge_stored(&site(after), &store(before, lines, true))
+}
+
+/// Judges what release 0.4 stored for `/r/a`, after an upgrade and a change of the site.
+fn judge_after_upgrade(before: &str, lines: &str, after: &str) -> SiteVerdict {
+    let first = FirstSettings::new(&build_sites(before, &FirstSettings::default()));
     let mut head = store_unstamped(before, lines);
-    head.headers.push(site(before).stamp.to_header());
-    judge_stored(&site(after), &head)
+    head.headers.push(site(before).for_target("/r/a").stamp.to_header());
+    judge_stored(&build_sites(after, &first).get("a").unwrap().for_target("/r/a"), &head)
 }
 
 #[test]
@@ -132,10 +149,67 @@ fn a_pin_with_a_cookie_closes_when_the_site_stops_storing_cookies() {
     assert_eq!([stores, ""].map(|keys| is_pin_closed(&site(keys), &head)), [false, true]);
 }
 
+#[test]
+fn a_change_applies_to_what_any_release_stored() {
+    let document = format!("{FRESH} | content-type: text/html");
+    let compressed = format!("{document} | content-encoding: gzip");
+    let tagged = format!("{FRESH} | xkey: a");
+    for (lines, after, expected) in [
+        (FRESH, "", "hit"),
+        (FRESH, "connect_timeout_ms = 9\npath = [{ prefix = '/r/', ttl.max_s = 900 }]", "hit"),
+        (FRESH, "origin = 'http://new'", "download"),
+        (FRESH, "origin = 'https://o'", "download"),
+        (FRESH, "origin = 'http://new'\nmore_origins = ['http://o']", "hit"),
+        (FRESH, "origin_host = 'v'", "download"),
+        (FRESH, "digests = true", "download"),
+        (FRESH, "purge.pass_tags_to = ['::1']", "download"),
+        (FRESH, "tags = ['xkey']", "hit"),
+        (&tagged, "tags = ['xkey']", "validation, also in an outage"),
+        (&document, "links = ['l']", "validation"),
+        (&compressed, "links = ['l']", "download"),
+        (FRESH, "follow = ['f']", "validation"),
+    ] {
+        for verdict in [judge("", lines, after), judge_after_upgrade("", lines, after)] {
+            let cost = match verdict {
+                SiteVerdict::Usable(_) => "hit",
+                SiteVerdict::Unconfirmed(it) if it.never_stale => "validation, also in an outage",
+                SiteVerdict::Unconfirmed(_) => "validation",
+                SiteVerdict::Unusable => "download",
+            };
+            assert_eq!(cost, expected, "{after}");
+        }
+    }
+}
+
+#[test]
+fn new_exclusions_spare_only_what_was_fetched_for_nobody() {
+    for keys in ["cookies.bypass = ['id']", "cookies.keep = []", "bypass_if.query = ['id']"] {
+        assert!(judge("", FRESH, keys).is_fresh(0), "{keys}");
+        let personal = store("", FRESH, false);
+        assert_eq!(judge_stored(&site(keys), &personal), SiteVerdict::Unusable, "{keys}");
+        assert!(!may_be_anonymous(&personal.headers) && is_pin_closed(&site(keys), &personal));
+        assert_eq!(judge_after_upgrade("", FRESH, keys), SiteVerdict::Unusable, "{keys}");
+    }
+}
+
+#[test]
+fn what_release_0_4_stored_without_the_sites_protections_is_unusable() {
+    let keys = "cookies = { bypass = ['id'], drop = ['@analytics'] }";
+    let leaky = format!("{keys}\npath = [{{ prefix = '/r/', cookies.drop = ['ab'] }}]");
+    for after in [&leaky, keys] {
+        assert_eq!(judge_after_upgrade(&leaky, FRESH, after), SiteVerdict::Unusable, "{after}");
+    }
+    let safe = format!("{keys}\npath = [{{ prefix = '/r/', cookies.keep = [] }}]");
+    assert!(judge_after_upgrade(&safe, FRESH, &safe).is_fresh(0));
+}
+
 /// A different stamp would make an upgrade fetch everything again.
 #[test]
 fn the_stamp_of_a_site_never_changes() {
     let keys = format!("{OPEN}\nkey.cookies = [\"a\"]\nttl.min_s = 9\ncookies.harmless = [\"b\"]");
     let stamp = site(&keys).stamp.to_header().value;
     assert_eq!(&str::from_utf8(&stamp).unwrap()[..31], "site.e07d7ffb.753648e8.a6322a79");
+    let [extension, _] =
+        site(&format!("{keys}\nlinks = ['l']\ncookies.drop = ['c']")).stamp.to_headers(true);
+    assert_eq!(extension.value, "with.557ec881.6499d606.5179bd98.841307cd.0.a");
 }

@@ -24,8 +24,8 @@ use crate::uri::target;
 
 pub use super::response_facts::{NotStorable, ResponseFacts};
 
-/// Most headers that are added to a stored response: two marks of its variant, and the site's stamp.
-const MARKS_MAX: usize = 3;
+/// Most headers that are added to a stored response: two marks of its variant, and two of the site's stamp.
+const MARKS_MAX: usize = 4;
 
 /// The relevant facts of a request.
 #[derive(Clone, Copy, Debug)]

@@ -72,6 +72,22 @@ impl BudgetConfig {
         list_limits(self).into_iter().zip(list_limits(other)).any(|(own, other)| own < other)
     }
 
+    /// A path rule's table, with the limits of its `site` that it does not set. An empty table lifts them all.
+    pub(crate) fn keep_limits_of(self, site: &Self) -> Self {
+        if self.is_unset() {
+            return self;
+        }
+        Self {
+            concurrent_requests: self.concurrent_requests.or(site.concurrent_requests),
+            requests_per_s: self.requests_per_s.or(site.requests_per_s),
+            bytes_per_s: self.bytes_per_s.or(site.bytes_per_s),
+            wait_ms: self.wait_ms,
+            max_pause_s: self.max_pause_s.or(site.max_pause_s.filter(|seconds| *seconds > 0)),
+            node_requests: (self.node_requests)
+                .or(site.node_requests.filter(|count| *count < NODE_REQUESTS_DEFAULT)),
+        }
+    }
+
     /// `wait_ms`, or its default.
     pub fn wait_limit_ms(&self) -> u64 {
         self.wait_ms.unwrap_or(WAIT_MS_DEFAULT)

@@ -11,7 +11,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::errors::InvalidKey;
-use super::lists::{LIST_MAX, header_name, read_list};
+use super::lists::{header_name, read_list};
 use crate::message::cookies::may_match_name;
 use crate::uri::glob::glob_matches_by;
 
@@ -34,19 +34,19 @@ pub struct BypassConditions {
 }
 
 impl BypassConditions {
-    /// Refuses conditions that could never apply.
-    pub(crate) fn check(&self) -> Result<(), InvalidKey> {
+    /// Refuses conditions that could never apply, and lists with more than `entries_max`.
+    pub(crate) fn check(&self, entries_max: usize) -> Result<(), InvalidKey> {
         const WRITE_QUERY: &str = "write at most 64 entries such as \"preview\" or \"action=edit\", \
                                    of up to 256 bytes and without percent-encoding; they are not \
                                    regular expressions, and '*' alone matches any text";
         const WRITE_HEADERS: &str = "write at most 64 entries such as \"x-preview\" or \
                                      \"x-mode=draft\", of up to 256 bytes; they are not regular \
                                      expressions, and '*' alone matches any text";
-        read_list(&self.query, LIST_MAX, "entries", WRITE_QUERY, |it| {
+        read_list(&self.query, entries_max, "entries", WRITE_QUERY, |it| {
             (is_plain(it) && !it.contains(['&', ';', '#', '%'])).then_some(())
         })
         .map_err(|error| ("bypass_if.query", error))?;
-        read_list(&self.headers, LIST_MAX, "entries", WRITE_HEADERS, |it| {
+        read_list(&self.headers, entries_max, "entries", WRITE_HEADERS, |it| {
             (is_plain(it) && header_name(split_condition(it).0).is_some()).then_some(())
         })
         .map_err(|error| ("bypass_if.headers", error))?;

@@ -55,7 +55,8 @@ pub struct ClientLimitRules {
     pub count_only: bool,
     /// A hash of the paths of the rule with these limits. Each such rule has its own buckets.
     pub rule: Option<blake3::Hash>,
-    exempt: Vec<IpRange>,
+    requests_exempt: Vec<IpRange>,
+    misses_exempt: Vec<IpRange>,
 }
 
 impl ClientLimitRules {
@@ -68,9 +69,27 @@ impl ClientLimitRules {
         rates.map(|rate| rate.token_ns).max().unwrap_or(0)
     }
 
-    /// The address under which a client is counted; `None` if it is exempt.
-    pub fn counted_address(&self, client: IpAddr) -> Option<IpAddr> {
-        if self.exempt.iter().any(|range| range.contains(client)) {
+    /// Adds to a path rule's limits those of its `site` that it does not set. A rule without any rate
+    /// lifts them all.
+    pub(crate) fn keep_limits_of(&mut self, site: &Self) {
+        match (self.requests, self.misses) {
+            _ if site.count_only => {}
+            (None, Some(_)) => {
+                self.requests = site.requests;
+                self.requests_exempt.extend(&site.requests_exempt);
+            }
+            (Some(_), None) => {
+                self.misses = site.misses;
+                self.misses_exempt.extend(&site.misses_exempt);
+            }
+            (None, None) | (Some(_), Some(_)) => {}
+        }
+    }
+
+    /// The address under which a client's requests or misses are counted; `None` if it is exempt.
+    pub fn counted_address(&self, client: IpAddr, is_miss: bool) -> Option<IpAddr> {
+        let exempt = if is_miss { &self.misses_exempt } else { &self.requests_exempt };
+        if exempt.iter().any(|range| range.contains(client)) {
             return None;
         }
         Some(match client.to_canonical() {
@@ -151,12 +170,14 @@ pub(crate) fn read_client_limits(
         let burst_s = config.burst_s.unwrap_or(BURST_S_DEFAULT.max(period_s));
         Some(TokenRate { token_ns, burst_ns: token_ns.max(burst_s * NANOS_PER_S) })
     };
+    let exempt = read_ranges(&config.exempt).map_err(|error| ("client_limits.exempt", error))?;
     Ok(ClientLimitRules {
         requests: to_rate(config.requests_per_s, 1).or(to_rate(config.requests_per_min, 60)),
         misses: to_rate(config.misses_per_s, 1),
         count_only: config.count_only,
         rule: None,
-        exempt: read_ranges(&config.exempt).map_err(|error| ("client_limits.exempt", error))?,
+        requests_exempt: exempt.clone(),
+        misses_exempt: exempt,
     })
 }
 
@@ -198,7 +219,7 @@ mod tests {
             ("2001:db8::9", "exempt"),
             ("::ffff:10.1.2.3", "exempt"),
         ] {
-            assert_eq!(rules.counted_address(client.parse().unwrap()), counted.parse().ok());
+            assert_eq!(rules.counted_address(client.parse().unwrap(), false), counted.parse().ok());
         }
     }
 

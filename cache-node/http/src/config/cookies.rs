@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::errors::InvalidKey;
 use super::known_names::{ANALYTICS, is_analytics_name};
-use super::lists::{LIST_MAX, read_list};
+use super::lists::read_list;
 use crate::message::cookies::{
     cookie_name, list_possible_names, may_match_name, retain_cookies, split_cookies,
 };
@@ -45,8 +45,8 @@ pub struct CookiesConfig {
 }
 
 impl CookiesConfig {
-    /// Checks the patterns.
-    pub(crate) fn check(&self) -> Result<(), InvalidKey> {
+    /// Checks the patterns, and that no list has more than `entries_max`.
+    pub(crate) fn check(&self, entries_max: usize) -> Result<(), InvalidKey> {
         const WRITE: &str = "in each list of cookies, write at most 64 names, of up \
                              to 256 bytes and without '=', ';', ',' and spaces";
         const WRITE_GLOB: &str = "cookie names are not regular expressions, and '*' alone matches \
@@ -67,7 +67,7 @@ impl CookiesConfig {
             if let Some(name) = list.iter().find(|name| is_regular_expression(name)) {
                 return Err((field, (name.clone(), WRITE_GLOB)));
             }
-            read_list(list, LIST_MAX, "names", WRITE, read).map_err(|error| (field, error))?;
+            read_list(list, entries_max, "names", WRITE, read).map_err(|error| (field, error))?;
         }
         Ok(())
     }
@@ -94,7 +94,8 @@ impl CookiesConfig {
         self.bypass.is_empty() && self.keep.as_ref().is_some_and(Vec::is_empty)
     }
 
-    fn stays(&self, pair: &[u8], uses_cache: bool) -> bool {
+    /// Whether the origin gets a cookie.
+    pub(super) fn stays(&self, pair: &[u8], uses_cache: bool) -> bool {
         let keep = if uses_cache { self.keep.as_deref() } else { None };
         let name = cookie_name(pair);
         (keep.is_none_or(|keep| is_listed(keep, name)) && !is_listed(&self.drop, name))
@@ -178,6 +179,21 @@ pub(crate) fn may_contain(patterns: &[String], pair: &[u8]) -> bool {
     list_possible_names(pair).any(|name| patterns.iter().any(|glob| matches(glob, name)))
 }
 
+/// Whether some origin may read one cookie's name as matching both patterns.
+pub(super) fn may_overlap(one: &str, other: &str) -> bool {
+    let is_name = |pattern: &str| !pattern.contains('*') && pattern != ANALYTICS;
+    let matches = |pattern: &str, name: &str| may_contain(&[pattern.to_owned()], name.as_bytes());
+    let begins_like = |pattern: &str, other: &str| {
+        let start = pattern.split_once('*').map_or("", |(start, _)| start);
+        may_match_name(&format!("{start}*"), other.as_bytes())
+    };
+    match (is_name(one), is_name(other)) {
+        (true, _) => matches(other, one),
+        (_, true) => matches(one, other),
+        _ => begins_like(one, other) || begins_like(other, one),
+    }
+}
+
 /// Whether one of the patterns matches a cookie's name.
 pub(super) fn is_listed(patterns: &[String], name: &[u8]) -> bool {
     patterns.iter().any(|pattern| match pattern.as_str() {
@@ -192,6 +208,7 @@ mod tests {
 
     use super::*;
     use crate::config::key_rules::read_key;
+    use crate::config::lists::LIST_MAX;
 
     fn rules(text: &str) -> CookiesConfig {
         toml::from_str(text).unwrap()
@@ -214,7 +231,7 @@ mod tests {
 
     #[test]
     fn bypass_drop_and_the_key_read_names_alike() {
-        let key = read_key(&toml::from_str("cookies = ['my_id']").unwrap()).unwrap();
+        let key = read_key(&toml::from_str("cookies = ['my_id']").unwrap(), LIST_MAX).unwrap();
         let spellings = ["my.id", "my id", "my[id", "my_id[]", "MY_ID", "my%5Fid", "\u{a0}my_id"];
         let others = ["myid", "my-id", "my_ids", "a[my_id]"];
         for name in spellings.into_iter().chain(others) {
@@ -292,10 +309,10 @@ mod tests {
 
     #[test]
     fn patterns_that_match_no_name_are_refused() {
-        assert!(rules("bypass = [\"wp-*\"]\nkeep = []").check().is_ok());
+        assert!(rules("bypass = [\"wp-*\"]\nkeep = []").check(LIST_MAX).is_ok());
         for text in ["bypass = [\"a=1\"]", "drop = [\"a,b\"]", "keep = [\"\"]", "keep = [\"a b\"]"]
         {
-            assert!(rules(text).check().is_err(), "{text}");
+            assert!(rules(text).check(LIST_MAX).is_err(), "{text}");
         }
     }
 
@@ -304,7 +321,7 @@ mod tests {
         for list in ["bypass", "drop", "keep", "harmless"] {
             for name in ["wp_.*", "^wp_", "a|b", "a$", "S?ESS", "a[0-9]", "a.+", r"a\d", "~*wp"] {
                 let (field, (_, remedy)) =
-                    rules(&format!("{list} = ['{name}']")).check().unwrap_err();
+                    rules(&format!("{list} = ['{name}']")).check(LIST_MAX).unwrap_err();
                 assert_eq!(field, format!("cookies.{list}"));
                 assert!(remedy.contains("'name_*'"), "{name}: {remedy}");
             }
@@ -314,7 +331,7 @@ mod tests {
     #[test]
     fn two_asterisks_can_follow_a_real_dot() {
         let rules = rules("bypass = ['.AspNetCore.**', '*.sid']");
-        assert!(rules.check().is_ok());
+        assert!(rules.check(LIST_MAX).is_ok());
         assert!(rules.bypasses(&headers(&[".AspNetCore.Cookies=1"])));
         assert!(!rules.bypasses(&headers(&[".AspNetCoreX=1"])));
     }

@@ -9,6 +9,7 @@ use super::errors::{InvalidSetting, SiteErrors};
 use super::path_rules::read_paths;
 use super::registry_routes::read_registries;
 use super::site_config::{PathConfig, SiteConfig};
+use crate::upstream::package_names::normalize_pattern;
 use crate::uri::address::OriginUrl;
 use crate::uri::pattern::PathPattern;
 
@@ -23,6 +24,8 @@ const KEYS: [&str; 5] = ["deny", "extensions", "glob", "message", "prefix"];
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct DenyRule {
     pub(crate) paths: PathPattern,
+    /// The same paths with the name of their package as clients send it, if that differs.
+    pub(crate) normalized: Option<PathPattern>,
     /// Printable ASCII; `None` for an exception.
     pub(crate) message: Option<String>,
     /// The pattern names content by its digest.
@@ -39,7 +42,8 @@ pub(crate) struct DenyRules {
 
 impl DenyRules {
     pub(crate) fn read(config: &SiteConfig, faults: &mut SiteErrors) -> Self {
-        let read = |rule| faults.unwrap_or_record("path", read_rule(rule));
+        let read =
+            |rule| faults.unwrap_or_record("path", read_rule(rule, config.preset.as_deref()));
         let rules = config.path.iter().filter_map(read).collect();
         let listed = read_registries(&config.registries).unwrap_or_default().into_iter();
         let registries =
@@ -49,7 +53,7 @@ impl DenyRules {
 }
 
 /// Returns `None` for a rule without `deny`.
-fn read_rule(rule: &PathConfig) -> Result<Option<DenyRule>, InvalidSetting> {
+fn read_rule(rule: &PathConfig, preset: Option<&str>) -> Result<Option<DenyRule>, InvalidSetting> {
     const ALONE: &str = "a rule with deny has only its paths and a message: move this key to a rule \
                          of its own";
     if let Some(message) = &rule.message {
@@ -69,7 +73,9 @@ fn read_rule(rule: &PathConfig) -> Result<Option<DenyRule>, InvalidSetting> {
     }
     let message = denies.then(|| rule.message.as_deref().unwrap_or(DEFAULT_MESSAGE).to_owned());
     let has_digest = rule.prefix.iter().chain(&rule.glob).any(|text| text.contains("sha256:"));
-    Ok(Some(DenyRule { paths: read_paths(rule)?, message, has_digest }))
+    let paths = read_paths(rule)?;
+    let normalized = normalize_pattern(preset, &paths, !denies);
+    Ok(Some(DenyRule { paths, normalized, message, has_digest }))
 }
 
 /// Splits path rules into the two lists in which the first match applies.

@@ -10,7 +10,7 @@ use shoal_proto::ObjectKey;
 use super::cache_options::KeyConfig;
 use super::client_credentials::IdentityRules;
 use super::errors::InvalidSetting;
-use super::lists::{LIST_MAX, header_name, read_list};
+use super::lists::{header_name, read_list};
 use super::query::{QueryConfig, QueryKeyword};
 use crate::hash::{add_part, to_key};
 use crate::message::cookies::{
@@ -154,14 +154,14 @@ fn find_value<'a>(pair: &'a [u8], name: &str) -> Option<&'a [u8]> {
     pair.strip_prefix(name.as_bytes())?.strip_prefix(b"=")
 }
 
-pub(crate) fn read_key(config: &KeyConfig) -> Result<KeyRules, InvalidSetting> {
+pub(crate) fn read_key(config: &KeyConfig, entries_max: usize) -> Result<KeyRules, InvalidSetting> {
     const WRITE: &str = "write at most 64 names each, without '&' and '='";
     let KeyConfig { query, ignore, sort, strip, headers, cookies, scheme } = config;
     let is_plain = |name: &str| !name.is_empty() && !name.contains(['&', '=', '#', ' ', ';']);
     for list in [query.names(), ignore, headers, cookies] {
-        read_list(list, LIST_MAX, "names", WRITE, |name| is_plain(name).then_some(()))?;
+        read_list(list, entries_max, "names", WRITE, |name| is_plain(name).then_some(()))?;
     }
-    let mut headers = read_list(headers, LIST_MAX, "names", WRITE, header_name)?;
+    let mut headers = read_list(headers, entries_max, "names", WRITE, header_name)?;
     headers.sort_unstable_by(|one, other| one.as_str().cmp(other.as_str()));
     headers.dedup();
     let normal = |name: &String| target::normalize(name).into_owned();
@@ -191,7 +191,7 @@ mod tests {
     const SECRET: [u8; 32] = [7; 32];
 
     fn rules(text: &str) -> KeyRules {
-        read_key(&toml::from_str(text).unwrap()).unwrap()
+        read_key(&toml::from_str(text).unwrap(), crate::config::lists::LIST_MAX).unwrap()
     }
 
     #[test]

@@ -24,7 +24,8 @@ pub fn lint_site(config: &SiteConfig) -> Vec<SiteError> {
         remedy,
     };
     let own = key_faults(&config.key).into_iter().map(|fault| error("key", fault));
-    let keys = config.path.iter().filter_map(|rule| rule.key.as_ref()).flat_map(key_faults);
+    let keys = config.path.iter().filter_map(|rule| rule.key.as_ref());
+    let keys = keys.flat_map(|key| key_faults(&key.to_own()));
     let hidden = split_lists(&config.path).into_iter().flat_map(|list| hidden_rules(&list));
     let rules = config.path.iter().filter_map(prefix_fault).chain(hidden);
     own.chain(keys.chain(rules).map(|fault| error("path", fault))).collect()

@@ -20,6 +20,7 @@
 //! | `health` | health checks of origins |
 //! | `options` | exports the types of optional settings |
 //! | `path_rules` | combines a path rule with its site's settings |
+//! | `rule_tables` | the tables of a path rule that keep its site's protections |
 //! | `deny_rules` | the path rules that refuse requests |
 //! | `routing` | maps the paths of clients to those of the origin |
 //! | `cookies` | cookies that bypass the cache, or are removed |
@@ -79,6 +80,7 @@ pub mod presets;
 pub(crate) mod query;
 pub(crate) mod registry_routes;
 pub mod routing;
+pub mod rule_tables;
 pub mod rules;
 pub mod schema;
 pub mod signed_urls;

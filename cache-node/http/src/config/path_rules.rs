@@ -3,6 +3,8 @@
 //! Invariant: a rule with an `origin` of its own inherits nothing that authenticates the site to
 //! its origin, so that no secret reaches another server.
 
+use super::bypass_conditions::BypassConditions;
+use super::cookies::CookiesConfig;
 use super::credentials::CredentialsConfig;
 use super::errors::InvalidSetting;
 use super::header_edits::HeadersConfig;
@@ -49,7 +51,48 @@ impl PathConfig {
         add_edits(&mut site.request_headers, rule.request_headers.take());
         add_edits(&mut site.response_headers, rule.response_headers.take());
         rule.replace_keys(&mut site);
+        self.add_protections(&mut site);
         site
+    }
+
+    /// Applies the tables that keep the site's protections. The site's `client_limits` are added once they
+    /// are validated, since each has its own exemptions.
+    fn add_protections(&self, site: &mut SiteConfig) {
+        if let Some(own) = &self.bypass_if {
+            site.bypass_if = own.add_to(&site.bypass_if);
+        }
+        if let Some(own) = &self.cookies {
+            site.cookies = own.add_to(&site.cookies, self.list_keyed_cookies());
+        }
+        if let Some(own) = &self.key {
+            site.key = own.add_to(site);
+        }
+        if let Some(own) = self.budget {
+            // The site's budget protects another server than the rule's own origin.
+            site.budget =
+                if self.origin.is_some() { own } else { own.keep_limits_of(&site.budget) };
+        }
+        if let Some(own) = &self.client_limits {
+            site.client_limits.clone_from(own);
+        }
+    }
+
+    fn list_keyed_cookies(&self) -> &[String] {
+        self.key.as_ref().and_then(|key| key.cookies.as_deref()).unwrap_or_default()
+    }
+
+    /// Whether the settings for the rule's paths keep requests or cookies out of the cache that releases
+    /// up to 0.4 let in. There, a rule's table replaced the site's.
+    pub(crate) fn inherits_exclusions(&self, applied: &SiteConfig) -> bool {
+        let inherits_cookies = self.cookies.as_ref().is_some_and(|rule| {
+            let own = rule.add_to(&CookiesConfig::default(), &[]);
+            let applied = &applied.cookies;
+            own.bypass != applied.bypass
+                || own.keep != applied.keep
+                || (own.keep.is_none() && own.drop != applied.drop)
+        });
+        let conditions = self.bypass_if.as_ref().map(|it| it.add_to(&BypassConditions::default()));
+        inherits_cookies || conditions.is_some_and(|own| own != applied.bypass_if)
     }
 
     /// Whether the rule changes where requests go, or what they may do there.

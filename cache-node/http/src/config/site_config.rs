@@ -25,6 +25,7 @@ use super::header_edits::HeadersConfig;
 use super::health::HealthConfig;
 use super::https::HttpsConfig;
 use super::origins::{self, Balance, BufferConfig};
+use super::rule_tables::{self, RuleBypassConditions, RuleCookies, RuleKey};
 use super::rules::{self, ClientDirectives, UnclearAge};
 use super::signed_urls::SignedUrlsConfig;
 use super::tls::OriginTls;
@@ -284,6 +285,22 @@ macro_rules! define_path_config {
                 $(#[$attribute])*
                 pub $key: Option<$value>,
             )*
+            /// Adds to the site's `bypass_if`.
+            #[serde(skip_serializing_if = "Option::is_none")]
+            pub bypass_if: Option<RuleBypassConditions>,
+            /// Replaces the site's `key`, but keeps its `headers`, `cookies` and `scheme`.
+            #[serde(skip_serializing_if = "Option::is_none")]
+            #[serde(deserialize_with = "rule_tables::read_rule_key")]
+            pub key: Option<RuleKey>,
+            /// Replaces the site's `cookies`, but keeps its `bypass`, `drop` and `keep`.
+            #[serde(skip_serializing_if = "Option::is_none")]
+            pub cookies: Option<RuleCookies>,
+            /// A budget of its own, with the site's limits where it sets none; `{}` for no limits.
+            #[serde(skip_serializing_if = "Option::is_none")]
+            pub budget: Option<BudgetConfig>,
+            /// Limits of its own, with the site's rates where it sets none; `{}` for no limits.
+            #[serde(skip_serializing_if = "Option::is_none")]
+            pub client_limits: Option<ClientLimitsConfig>,
             /// Refuse these paths with 403 (`true`), or exempt them from later deny rules (`false`).
             #[serde(skip_serializing_if = "Option::is_none")]
             pub deny: Option<bool>,
@@ -325,17 +342,12 @@ macro_rules! define_path_config {
 
 define_path_config! {
     bypass: bool,
-    bypass_if: BypassConditions,
     ttl: TtlConfig,
-    key: KeyConfig,
-    cookies: CookiesConfig,
     balance: Balance,
     #[serde(deserialize_with = "amounts::millis")]
     between_bytes_timeout_ms: u64,
-    budget: BudgetConfig,
     buffer: BufferConfig,
     client_directives: ClientDirectives,
-    client_limits: ClientLimitsConfig,
     compress: CompressConfig,
     #[serde(deserialize_with = "amounts::millis")]
     connect_timeout_ms: u64,

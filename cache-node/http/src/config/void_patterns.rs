@@ -63,8 +63,9 @@ pub fn find_void_patterns(config: &SiteConfig) -> Vec<SiteError> {
         config.signed_urls.unsigned_prefixes.iter().filter(|it| has_foreign_path_syntax(it));
     report("signed_urls.unsigned_prefixes", WRITE_UNSIGNED, unsigned.collect());
     report("key", WRITE_NAME, find_foreign_names(&config.key));
-    let keys = config.path.iter().filter_map(|rule| rule.key.as_ref());
-    report("path", WRITE_NAME, keys.flat_map(find_foreign_names).collect());
+    let keys: Vec<_> =
+        config.path.iter().filter_map(|it| Some(it.key.as_ref()?.to_own())).collect();
+    report("path", WRITE_NAME, keys.iter().flat_map(find_foreign_names).collect());
     let rights =
         config.rights.credential_headers.iter().chain(&config.rights.credential_parameters);
     report("rights", WRITE_NAME, rights.filter(|name| has_foreign_name_syntax(name)).collect());
@@ -73,8 +74,9 @@ pub fn find_void_patterns(config: &SiteConfig) -> Vec<SiteError> {
     report("response_headers", WRITE_HEADER, find_header_patterns(&config.response_headers));
     let edits = config.path.iter().flat_map(|it| [&it.request_headers, &it.response_headers]);
     report("path", WRITE_HEADER, edits.flatten().flat_map(find_header_patterns).collect());
-    let cookies = config.path.iter().filter_map(|it| it.cookies.as_ref()).chain([&config.cookies]);
-    let names = cookies.flat_map(|it| it.bypass.iter().chain(&it.drop));
+    let cookies = config.path.iter().filter_map(|it| it.cookies.as_ref());
+    let names = cookies.flat_map(|it| it.bypass.iter().chain(&it.drop).flatten());
+    let names = names.chain(&config.cookies.bypass).chain(&config.cookies.drop);
     report("cookies", WRITE_COOKIE, names.filter(|name| name.starts_with('/')).collect());
     errors
 }

@@ -59,8 +59,6 @@ const UNRELATED_HEADERS: [&str; 2] = ["surrogate-capability", "x-datadog-tags"];
 const TAGS_REMEDY: &str = "list whole tags, as in \"a b\" or \"(^|,)(a|b)(,|$)\"";
 const SCOPE_REMEDY: &str =
     "this header is unknown; remove it, and send PURGE /.* for the site or /PATH/.* for a prefix";
-/// Stored objects have only the tags that their site read when they were fetched.
-const PURGE_ONCE: &str = "then purge the whole site once, since stored objects lack these tags";
 const PATH_REMEDY: &str = "write /PATH$ for a page, /PATH/.* for a directory, or /.* for the site";
 
 /// Something that a request purges, within its site.
@@ -157,7 +155,7 @@ impl PurgeRequest<'_> {
             return Ok(true);
         }
         if let Some(source) = source {
-            return Err(refuse(name, format!("add {source:?} to the site's tags, {PURGE_ONCE}")));
+            return Err(refuse(name, format!("add {source:?} to the site's tags")));
         }
         let mut known = PATH_HEADERS.iter().chain(&HOST_HEADERS).chain(&UNRELATED_HEADERS);
         if known.any(|known| *known == text) {
@@ -165,8 +163,7 @@ impl PurgeRequest<'_> {
         }
         let has_word = |words: &[&str]| text.split(['-', '_']).any(|word| words.contains(&word));
         if has_word(&SELECTING_WORDS) {
-            let remedy =
-                format!("if this header has tags, add it to the site's tags, {PURGE_ONCE}");
+            let remedy = "if this header has tags, add it to the site's tags";
             return Err(refuse(name, remedy));
         }
         // Plug-ins send their headers to `/` without naming that page.
@@ -378,7 +375,7 @@ mod tests {
             ("PURGE /\nSurrogate-Key: a", "add it to the site's tags"),
         ] {
             let error = list(&["cache-tag"], request).unwrap_err();
-            assert!(error.ends_with(&format!("{remedy}, {PURGE_ONCE}")), "{error}");
+            assert!(error.ends_with(remedy), "{error}");
         }
     }
 }

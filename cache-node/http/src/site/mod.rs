@@ -33,6 +33,7 @@ mod references;
 mod registries;
 mod sites;
 mod stamp;
+mod stamp_extension;
 mod validation;
 
 pub use crate::config::lint::{lint_site, list_site_warnings, warn_of_probes};
@@ -44,6 +45,8 @@ pub(crate) use path_rules::{MatchedRule, PathRule, RuleProtection};
 pub use sites::Sites;
 pub(crate) use stamp::SettingGroup;
 pub use stamp::SiteStamp;
+pub use stamp_extension::{FirstSettings, may_be_anonymous};
+pub(crate) use stamp_extension::{StampChanges, has_anonymous_mark};
 
 /// A validated site. It dereferences to its settings; those that have to be parsed have fields of their
 /// own.
@@ -112,6 +115,8 @@ pub struct Site {
     pub tls: OriginTls,
     /// Identifies these settings in stored responses.
     pub stamp: SiteStamp,
+    /// What has changed for the responses that releases up to 0.4 stored.
+    earlier_changes: StampChanges,
 }
 
 impl Deref for Site {
@@ -153,9 +158,17 @@ impl Site {
         self.access == Access::Origin
     }
 
-    /// Computes the settings' stamp, and derives the variants for registries and digests.
-    fn with_variants(self, registries: Vec<ListedRegistry>) -> Self {
-        self.with_stamp().with_registries(registries).with_digests()
+    /// Computes the settings' stamp, and derives the variants for registries and digests. `config` is the
+    /// whole site.
+    fn with_variants(
+        self,
+        registries: Vec<ListedRegistry>,
+        config: &SiteConfig,
+        first: &FirstSettings,
+    ) -> Self {
+        let site = self.with_stamp();
+        let earlier_changes = site.earlier_changes | first.find_changes(config, &site);
+        Self { earlier_changes, ..site }.with_registries(registries).with_digests()
     }
 
     /// Computes the stamp of the final settings.

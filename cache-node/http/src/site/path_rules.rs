@@ -64,6 +64,8 @@ impl MatchedRule {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PathRule {
     pub(crate) paths: PathPattern,
+    /// The same paths with the name of their package as clients send it, if that differs.
+    pub(crate) normalized: Option<PathPattern>,
     /// The complete settings for these paths.
     pub(crate) site: Arc<Site>,
     pub(crate) protection: RuleProtection,

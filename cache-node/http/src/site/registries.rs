@@ -122,6 +122,8 @@ impl Site {
             key,
             between_bytes_timeout,
             credentials,
+            // The registry's address is in its keys.
+            earlier_changes: super::StampChanges { source: false, ..self.earlier_changes },
             ..variant
         };
         Some(Arc::new(site.with_stamp().with_digests()))

@@ -6,7 +6,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use super::validation::validate;
-use super::{Site, SiteConfig};
+use super::{FirstSettings, Site, SiteConfig};
 use crate::config::errors::{SiteError, SiteErrors};
 use crate::uri::address::{canonical, host_of};
 
@@ -26,6 +26,17 @@ impl Sites {
     /// # Errors
     /// If any site is invalid. All errors are returned.
     pub fn new(configs: Vec<SiteConfig>) -> Result<Self, Vec<SiteError>> {
+        Self::with_first_settings(configs, &FirstSettings::default())
+    }
+
+    /// Like [`Sites::new`], for a node that may have responses of earlier releases.
+    ///
+    /// # Errors
+    /// If any site is invalid. All errors are returned.
+    pub fn with_first_settings(
+        configs: Vec<SiteConfig>,
+        first: &FirstSettings,
+    ) -> Result<Self, Vec<SiteError>> {
         let mut sites = Self::default();
         let mut faults = SiteErrors::default();
         let mut names = HashSet::new();
@@ -35,7 +46,7 @@ impl Sites {
                 faults.add("name", &config.name, "give every site a name of its own");
             }
             let hosts = config.hosts.clone();
-            if let Some(site) = validate(config, &mut faults) {
+            if let Some(site) = validate(config, first, &mut faults) {
                 sites.add(Arc::new(site), &hosts, &mut faults);
             }
         }

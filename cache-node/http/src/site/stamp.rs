@@ -2,7 +2,7 @@
 //! to what is stored already. `caching::changed_site` decides what a difference means.
 //!
 //! The stamp is one more line of [`VARIANT_HEADER`], which earlier releases ignore and never send to
-//! clients.
+//! clients. [`super::stamp_extension`] has a second line.
 //!
 //! Invariant: the same settings have the same stamp on every node and in every release. Add a new
 //! setting to a hash only if it differs from its default.
@@ -15,6 +15,7 @@ use http::HeaderName;
 use shoal_proto::{Header, ObjectHead};
 
 use super::Site;
+use super::stamp_extension::{StampExtension, is_extension};
 use crate::config::forwarded::ForwardedHeaders;
 use crate::config::options::SetCookie;
 use crate::hash::add_part;
@@ -25,7 +26,7 @@ const START: &str = "site";
 /// How a stamp ends if a response was shared even if it set a cookie.
 const SHARES_COOKIES: &str = ".c";
 /// Hexadecimal digits per group of settings.
-const DIGITS: usize = 8;
+pub(super) const DIGITS: usize = 8;
 
 /// A group of settings that has a hash of its own in the stamp.
 #[derive(Clone, Copy, Debug)]
@@ -45,6 +46,7 @@ pub(crate) enum SettingGroup {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SiteStamp {
     text: Bytes,
+    pub(super) extension: StampExtension,
     /// Only the client's request identifies the requester to the origin.
     is_plain: bool,
     /// A hash of the settings that change a probe, or the clients to which its result applies.
@@ -74,7 +76,7 @@ impl SiteStamp {
         let set_cookie = Some(site.rules.set_cookie).filter(|it| *it != SetCookie::Pass);
         probes.extend(list("flag", set_cookie.map(|_| "shares cookies")));
         let probes = (!probes.is_empty()).then(|| hash_parts(&probes).into());
-        Self { text: text.into(), is_plain, probes }
+        Self { text: text.into(), extension: StampExtension::new(site), is_plain, probes }
     }
 
     /// Identifies the settings on which the origin's permissions depend, if the site has any.
@@ -82,27 +84,33 @@ impl SiteStamp {
         self.probes.as_ref()
     }
 
-    /// The header that is stored with a response, after the marks of its variant.
-    pub fn to_header(&self) -> Header {
+    /// The headers that are stored with a response, after the marks of its variant. It `is_anonymous` if its
+    /// request had no credentials, and no parameter outside the key.
+    pub fn to_headers(&self, is_anonymous: bool) -> [Header; 2] {
+        [self.extension.to_header(is_anonymous), self.to_header()]
+    }
+
+    /// The line that release 0.4 reads. It must be the last.
+    pub(crate) fn to_header(&self) -> Header {
         Header { name: VARIANT_HEADER.to_owned(), value: self.text.clone() }
     }
 
     /// Whether the response was stored under these settings.
     pub(crate) fn is_on(&self, head: &ObjectHead) -> bool {
-        find_stamp(head) == Some(&self.text)
+        find_stamp(&head.headers) == Some(&self.text)
     }
 
     /// Whether a group of settings has changed since the response was stored; `None` if an earlier
     /// release stored it.
     pub(crate) fn has_changed(&self, group: SettingGroup, head: &ObjectHead) -> Option<bool> {
         let find_hash = |text| <[u8]>::split(text, |byte| *byte == b'.').nth(group as usize + 1);
-        Some(find_hash(find_stamp(head)?) != find_hash(&self.text))
+        Some(find_hash(find_stamp(&head.headers)?) != find_hash(&self.text))
     }
 
     /// Whether the response may have set a cookie, which these settings would not have shared.
     pub(crate) fn may_hide_cookie(&self, head: &ObjectHead) -> bool {
         let shares = |text: &Bytes| text.ends_with(SHARES_COOKIES.as_bytes());
-        !shares(&self.text) && find_stamp(head).is_some_and(shares)
+        !shares(&self.text) && find_stamp(&head.headers).is_some_and(shares)
     }
 
     /// Whether the site neither logs in itself nor has headers or cookies in its key.
@@ -118,26 +126,31 @@ impl Site {
         if self.origin_authorizes() {
             headers
                 .retain(|it| it.name != VARIANT_HEADER || !it.value.starts_with(START.as_bytes()));
+            headers.retain(|it| !is_extension(it));
+            headers.push(self.stamp.extension.to_header(true));
             // A selected registry gets no `request_headers`, and may share its pinned responses with the
             // site's own origin, which has another stamp.
             headers.extend(self.selected_registry().is_none().then(|| self.stamp.to_header()));
+        } else if find_stamp(headers).is_none() {
+            // The document comes from the origin, and not from the store.
+            headers.push(self.stamp.extension.to_header(true));
         }
     }
 }
 
-fn find_stamp(head: &ObjectHead) -> Option<&Bytes> {
-    let last = head.headers.iter().rfind(|header| header.name == VARIANT_HEADER)?;
+pub(super) fn find_stamp(headers: &[Header]) -> Option<&Bytes> {
+    let last = headers.iter().rfind(|header| header.name == VARIANT_HEADER)?;
     last.value.starts_with(START.as_bytes()).then_some(&last.value)
 }
 
-fn hash_parts(parts: &[String]) -> blake3::Hash {
+pub(super) fn hash_parts(parts: &[String]) -> blake3::Hash {
     let mut hasher = Hasher::new();
     parts.iter().for_each(|part| add_part(&mut hasher, part.as_bytes()));
     hasher.finalize()
 }
 
 /// One part for each name.
-fn list<'a>(setting: &'a str, names: impl IntoIterator<Item = &'a str>) -> Vec<String> {
+pub(super) fn list<'a>(setting: &'a str, names: impl IntoIterator<Item = &'a str>) -> Vec<String> {
     let mut parts: Vec<_> = names.into_iter().map(|name| format!("{setting} {name}")).collect();
     parts.sort_unstable();
     parts

@@ -6,7 +6,7 @@ use std::time::Duration;
 use shoal_proto::limits::{NAME_BYTES_MAX, OBJECT_BYTES_MAX};
 
 use super::path_rules::{MatchedRule, PathRule, RuleProtection};
-use super::{OriginUrl, Site, SiteConfig, SiteStamp};
+use super::{FirstSettings, OriginUrl, Site, SiteConfig, SiteStamp, StampChanges};
 use crate::config::access::Access;
 use crate::config::cache_options::{TTL_S_MAX, check_negative};
 use crate::config::client_credentials::IdentityRules;
@@ -21,7 +21,7 @@ use crate::config::header_edits::read_edits;
 use crate::config::health::{HEALTH_FORM, check_health};
 use crate::config::hosts::{HostList, LinkHosts};
 use crate::config::key_rules;
-use crate::config::lists::{read_methods, read_tags};
+use crate::config::lists::{LIST_MAX, read_methods, read_tags};
 use crate::config::options::PathConfig;
 use crate::config::path_rules::read_paths;
 use crate::config::registry_routes::{self, ListedRegistry};
@@ -29,14 +29,21 @@ use crate::config::routing::OriginRouting;
 use crate::config::rules::{self, CachingRules};
 use crate::config::signed_urls::check_signed_urls;
 use crate::config::site_credentials::check_identity_routing;
+use crate::upstream::package_names::normalize_pattern;
 use crate::uri::address::{host_is_valid, parse_origin};
 
 /// Most origins of a site.
 const ORIGINS_MAX: usize = 8;
 /// Most path rules of a site.
 const PATHS_MAX: usize = 64;
+/// Most entries of a rule's list, with those that it keeps from its site's lists.
+const RULE_LIST_MAX: usize = 3 * LIST_MAX;
 
-pub(super) fn validate(config: SiteConfig, faults: &mut SiteErrors) -> Option<Site> {
+pub(super) fn validate(
+    config: SiteConfig,
+    first: &FirstSettings,
+    faults: &mut SiteErrors,
+) -> Option<Site> {
     let before = faults.errors.len();
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     let name = &config.name;
@@ -53,8 +60,9 @@ pub(super) fn validate(config: SiteConfig, faults: &mut SiteErrors) -> Option<Si
 
     let deny = Arc::new(DenyRules::read(&config, faults));
     let built = build(&config, None, faults);
-    let built = built.map(|(site, listed)| Site { deny, ..site }.with_variants(listed));
-    let paths = read_path_rules(&config, built.as_ref(), faults);
+    let built =
+        built.map(|(site, listed)| Site { deny, ..site }.with_variants(listed, &config, first));
+    let paths = read_path_rules(&config, built.as_ref(), first, faults);
     let site = built?;
     if faults.errors.len() != before {
         return None;
@@ -148,7 +156,8 @@ fn build(
 ) -> Option<(Site, Vec<ListedRegistry>)> {
     check_numbers(config, faults);
     let rules = read_rules(config, faults);
-    check_tables(config, faults);
+    let entries_max = if rule.is_some() { RULE_LIST_MAX } else { LIST_MAX };
+    check_tables(config, entries_max, faults);
     let request_headers =
         faults.unwrap_or_record("request_headers", read_edits(&config.request_headers));
     let response_headers =
@@ -158,7 +167,7 @@ fn build(
     faults.unwrap_or_record("upgrade", client_features::check_protocols(&config.upgrade.protocols));
     let forwarded =
         faults.unwrap_or_record("forwarded", forwarded::read_forwarded(&config.forwarded));
-    let mut key = faults.unwrap_or_record("key", key_rules::read_key(&config.key));
+    let mut key = faults.unwrap_or_record("key", key_rules::read_key(&config.key, entries_max));
     key.scheme |= forwarded.is_enabled();
     key.ignore.extend(config.signed_urls.ignored_parameters());
     let identity = faults.unwrap_or_record("rights", IdentityRules::read(&config.rights));
@@ -167,16 +176,7 @@ fn build(
     let registries =
         faults.unwrap_or_record("registries", registry_routes::read_registries(&config.registries));
     let links = faults.unwrap_or_record("links", LinkHosts::read(&config.links));
-    let credentials = faults.unwrap_or_record(
-        "credentials",
-        credentials::read_credentials(&config.credentials, config.access),
-    );
-    faults.unwrap_or_record("credentials", check_identity_routing(config));
-    let is_listed =
-        |name: &str| registries.iter().any(|it| it.pattern == name || it.locate(name).is_some());
-    if let Some(name) = credentials.registries().find(|name| !is_listed(name)) {
-        faults.add("credentials", name, "name only registries that the site's registries list");
-    }
+    let credentials = read_credentials(config, &registries, faults);
     let (first, more) = origins(config, faults)?;
     let site = Site {
         config: Arc::new(config.clone()),
@@ -214,16 +214,39 @@ fn build(
         credentials,
         tls: config.origin_tls.clone(),
         stamp: SiteStamp::default(),
+        earlier_changes: StampChanges {
+            exclusions: rule.is_some_and(|rule| rule.inherits_exclusions(config)),
+            ..StampChanges::default()
+        },
     };
     Some((site, registries))
 }
 
+/// Validates the site's own credentials.
+fn read_credentials(
+    config: &SiteConfig,
+    registries: &[ListedRegistry],
+    faults: &mut SiteErrors,
+) -> credentials::Credentials {
+    let credentials = faults.unwrap_or_record(
+        "credentials",
+        credentials::read_credentials(&config.credentials, config.access),
+    );
+    faults.unwrap_or_record("credentials", check_identity_routing(config));
+    let is_listed =
+        |name: &str| registries.iter().any(|it| it.pattern == name || it.locate(name).is_some());
+    if let Some(name) = credentials.registries().find(|name| !is_listed(name)) {
+        faults.add("credentials", name, "name only registries that the site's registries list");
+    }
+    credentials
+}
+
 /// Checks the tables that a site uses as they are written.
-fn check_tables(config: &SiteConfig, faults: &mut SiteErrors) {
+fn check_tables(config: &SiteConfig, entries_max: usize, faults: &mut SiteErrors) {
     faults.unwrap_or_record("health", check_health(&config.health));
     faults.unwrap_or_record("budget", config.budget.check());
-    faults.unwrap_or_record_key(config.cookies.check());
-    faults.unwrap_or_record_key(config.bypass_if.check());
+    faults.unwrap_or_record_key(config.cookies.check(entries_max));
+    faults.unwrap_or_record_key(config.bypass_if.check(entries_max));
     config.buffer.check(faults);
     config.origin_tls.check(faults);
     config.https.check(faults);
@@ -236,6 +259,7 @@ fn check_tables(config: &SiteConfig, faults: &mut SiteErrors) {
 fn read_path_rules(
     config: &SiteConfig,
     site: Option<&Site>,
+    first: &FirstSettings,
     faults: &mut SiteErrors,
 ) -> Vec<PathRule> {
     if config.path.len() > PATHS_MAX {
@@ -257,6 +281,9 @@ fn read_path_rules(
             // A rule is identified by its paths, so it keeps its counters when it is moved.
             let id = format!("{paths:?}");
             variant.limits.rule = rule.client_limits.as_ref().map(|_| blake3::hash(id.as_bytes()));
+            if let Some(site) = site.filter(|_| rule.client_limits.is_some()) {
+                variant.limits.keep_limits_of(&site.limits);
+            }
             let has_own_max = variant.upgrade.max != config.upgrade.max;
             variant.own_tunnels = has_own_max.then(|| id.clone());
             let has_other_origin = site.is_some_and(|site| site.first != variant.first);
@@ -265,13 +292,14 @@ fn read_path_rules(
             variant.own_budget =
                 owner.map(|it| format!("{:.16}", blake3::hash(it.as_bytes()).to_hex()));
             variant.deny = site.map(|site| Arc::clone(&site.deny)).unwrap_or_default();
-            variant.with_variants(registries)
+            variant.with_variants(registries, config, first)
         });
         // Report errors in the site itself only once.
         rule_errors.errors.retain(|fault| !faults.errors.contains(fault));
         let own = rule_errors.errors.into_iter();
         faults.errors.extend(own.map(move_into_rule));
         read.extend(variant.map(|variant| PathRule {
+            normalized: normalize_pattern(config.preset.as_deref(), &paths, false),
             paths,
             protection: match site {
                 Some(site) if variant.protects_more_than(site) => RuleProtection::Requests,

@@ -9,7 +9,8 @@
 
 use http::{HeaderMap, StatusCode};
 
-use super::packages::{ScopedPackage, list_file_aliases};
+use super::package_names::{list_aliases, list_equivalents};
+use super::packages::ScopedPackage;
 use super::registry::{self, is_docker_hub};
 use super::targets::decode_leniently;
 use super::{
@@ -44,7 +45,9 @@ impl ResourceNames {
         let package = ScopedPackage::parse(site, linked.as_deref().unwrap_or(path));
         names.certain.extend(package.map(|package| package.spell("/")));
         names.certain.extend(linked);
-        names.possible.extend(names.certain.iter().flat_map(|it| list_file_aliases(site, it)));
+        names.possible.extend(names.certain.iter().flat_map(|it| list_aliases(site, it)));
+        let equivalents = names.certain.iter().flat_map(|it| list_equivalents(site, it));
+        names.certain.extend(equivalents.collect::<Vec<_>>());
         if site.preset.as_deref() == Some("npm") && !path.contains("/-/") {
             // A package's document belongs to the folder of its files.
             let folders: Vec<_> = names.certain.iter().map(|it| format!("{it}/")).collect();
@@ -86,12 +89,14 @@ impl ResourceNames {
         }
     }
 
-    fn matches(&self, DenyRule { paths, message, .. }: &DenyRule) -> bool {
-        if message.is_none() {
-            return self.certain.iter().any(|name| paths.matches_reading(name.as_bytes()));
-        }
-        let mut all = self.certain.iter().chain(&self.possible).map(String::as_bytes);
-        all.any(|name| paths.matches_loosely(name) || paths.matches_without_slash(name))
+    fn matches(&self, DenyRule { paths, normalized, message, .. }: &DenyRule) -> bool {
+        normalized.iter().chain([paths]).any(|paths| {
+            if message.is_none() {
+                return self.certain.iter().any(|name| paths.matches_reading(name.as_bytes()));
+            }
+            let mut all = self.certain.iter().chain(&self.possible).map(String::as_bytes);
+            all.any(|name| paths.matches_loosely(name) || paths.matches_without_slash(name))
+        })
     }
 }
 

@@ -12,6 +12,7 @@
 //! | `registry` | container registries |
 //! | [`ollama`] | where Ollama and its registry differ from those |
 //! | [`packages`] | package indexes, which are otherwise like `web` |
+//! | `package_names` | how people and package managers spell one package |
 //! | `web` | everything else, git-lfs included |
 //!
 //! They implement the trait in `kind`, fill in the types in `policy`, and share
@@ -48,6 +49,7 @@ pub mod hub_api;
 mod kind;
 pub mod link_routes;
 pub mod ollama;
+pub(crate) mod package_names;
 pub mod packages;
 mod policy;
 mod registry;

@@ -123,28 +123,6 @@ fn is_account_path(path: &[u8]) -> bool {
     })
 }
 
-/// Other paths by which people or registries may name the file of a package's version.
-pub(super) fn list_file_aliases(site: &Site, path: &str) -> Vec<String> {
-    let Some((folder, file)) = path.rsplit_once('/') else { return Vec::new() };
-    match site.preset.as_deref() {
-        // Some registries repeat the scope before the file's name.
-        Some("npm") => Vec::from_iter(
-            folder.rsplit_once("/-/@").map(|(package, _)| format!("{package}/-/{file}")),
-        ),
-        // Python treats these separators in a name alike, and files have `_`.
-        Some("pypi") => {
-            let is_version = |pair: &[u8]| pair[0] == b'-' && pair[1].is_ascii_digit();
-            let (name, rest) =
-                file.split_at(file.as_bytes().windows(2).position(is_version).unwrap_or(0));
-            let spell = |separator: &str| {
-                format!("{folder}/{}{rest}", name.replace(['-', '_', '.'], separator))
-            };
-            Vec::from(["-", "_", "."].map(spell))
-        }
-        _ => Vec::new(),
-    }
-}
-
 /// Whether builds depend on the response to a `HEAD`: Gradle and conda test by it whether a file exists.
 /// uv tests wheels that it then does not install, and those can have gigabytes. A link with a query may
 /// work for only one `GET`.

@@ -120,6 +120,15 @@ pub(super) fn complete_official_name<'a>(site: &Site, target: Cow<'a, str>) -> C
     if is_hub && is_short { Cow::Owned(target.replacen("/v2/", "/v2/library/", 1)) } else { target }
 }
 
+/// The same for the folder of an image, or of its manifests or blobs.
+pub(super) fn complete_official_prefix(site: &Site, path: &str) -> Option<String> {
+    let rest = path.strip_prefix("/v2/").filter(|_| is_docker_hub(site))?;
+    let (name, folder) = rest.split_once('/').unwrap_or((rest, ""));
+    let is_folder =
+        ["", "manifests", "blobs", "referrers", "tags"].contains(&folder.trim_end_matches('/'));
+    (is_folder && !["", "library"].contains(&name)).then(|| format!("/v2/library/{rest}"))
+}
+
 /// Whether the site's settings say that its origin is a registry and nothing else.
 fn is_declared(site: &Site) -> bool {
     routes_by_query(site)

@@ -9,6 +9,7 @@
 use std::sync::Arc;
 
 use super::named_digest;
+use super::package_names::list_aliases;
 use crate::site::{PathRule, RuleProtection, Site};
 use crate::uri::readings::{PathReadings, find_script};
 
@@ -104,6 +105,9 @@ impl Site {
             let select_loosely = |path| select_by(&|it| it.applies_loosely(path));
             let protects = |at: &usize| self.paths[*at].protects();
             rivals.extend(paths.filter_map(select_loosely).filter(protects).map(Some));
+            let aliases = list_aliases(self, readings.literal());
+            let by_alias = |it: &String| select_by(&|rule| rule.applies_loosely(it.as_bytes()));
+            rivals.extend(aliases.iter().filter_map(by_alias).filter(protects).map(Some));
         }
         rivals.retain(|rule| *rule != literal);
         rivals
@@ -120,11 +124,12 @@ impl Site {
 impl PathRule {
     /// Whether the rule applies, if rules that protect their paths are matched loosely.
     fn applies_loosely(&self, path: &[u8]) -> bool {
+        let mut all = self.normalized.iter().chain([&self.paths]);
         match self.protection {
             RuleProtection::None => self.paths.matches_reading(path),
-            RuleProtection::Responses => self.paths.matches_loosely(path),
+            RuleProtection::Responses => all.any(|it| it.matches_loosely(path)),
             RuleProtection::Limits | RuleProtection::Requests => {
-                self.paths.matches_loosely(path) || self.paths.matches_without_slash(path)
+                all.any(|it| it.matches_loosely(path) || it.matches_without_slash(path))
             }
         }
     }

@@ -14,7 +14,9 @@ use std::borrow::Cow;
 use percent_encoding::percent_encode_byte;
 
 use super::kind::Upstream;
+use super::package_names::list_aliases;
 use super::packages::ScopedPackage;
+use super::registry::complete_official_prefix;
 use super::s3::{self, ObjectStore};
 use super::select;
 use crate::site::{MatchedRule, Site};
@@ -50,7 +52,13 @@ pub(crate) fn list_all(site: &Site, target: &str) -> Vec<String> {
         }
     };
     let mut all = vec![normal.to_string()];
-    all.extend(others.into_iter().filter(|other| *other != normal));
+    let (path, query) = normal.split_at(normal.find('?').unwrap_or(normal.len()));
+    let aliases = list_aliases(site, path).into_iter().chain(complete_official_prefix(site, path));
+    for other in others.into_iter().chain(aliases.map(|path| path + query)) {
+        if !all.contains(&other) {
+            all.push(other);
+        }
+    }
     all
 }
 

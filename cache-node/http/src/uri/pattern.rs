@@ -74,6 +74,17 @@ impl PathPattern {
         }
     }
 
+    /// The same kind of pattern with another prefix or glob.
+    pub(crate) fn with_pattern(&self, text: String) -> Self {
+        match self {
+            Self::Prefix(_) => Self::Prefix(text),
+            Self::Glob(_) => Self::Glob(text),
+            Self::Extensions { suffixes, .. } => {
+                Self::Extensions { prefix: text, suffixes: suffixes.clone() }
+            }
+        }
+    }
+
     /// The extensions with their dots, in lower case; empty for a prefix or a glob.
     pub(crate) fn suffixes(&self) -> &[String] {
         match self {

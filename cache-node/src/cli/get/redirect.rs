@@ -26,8 +26,7 @@ const OWN_LOOP: RedirectAdvice = (
 );
 const STATE_SCHEME: &str = "Do not cache this redirect. Use an https:// origin, or set \
                             forwarded.send = \"x-forwarded\" and let the origin honour \
-                            X-Forwarded-Proto. A load balancer must be in forwarded.trust. Then \
-                            purge the site.";
+                            X-Forwarded-Proto. A load balancer must be in forwarded.trust.";
 const SCHEME_LOOP: RedirectAdvice = (
     "Visitors loop: the origin redirects this URL to itself, probably because Shoal reaches it \
      without TLS.",

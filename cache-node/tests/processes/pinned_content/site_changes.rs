@@ -11,7 +11,8 @@ fn a_pin_is_lost_while_its_changed_site_does_not_serve_it() {
     let web = PinnedUpstream::start(&cluster, json!({ "set_cookie": "strip" }), |request, _| {
         let list = "#EXTM3U\n#EXTINF:1,\nparts/a.ts\n#EXT-X-ENDLIST\n";
         let body = if request.target == "/list.m3u8" { list } else { "film" };
-        (200, "ETag: \"1\"\r\nCache-Control: no-cache\r\nSet-Cookie: a=1".to_owned(), body.into())
+        let headers = "ETag: \"1\"\r\nCache-Control: no-cache\r\nSet-Cookie: a=1\r\nxkey: a";
+        (200, headers.to_owned(), body.into())
     });
     let pin = web
         .pin(&cluster, json!({ "name": format!("hls:http://{}.test/list.m3u8", web.site.name()) }));
@@ -27,6 +28,8 @@ fn a_pin_is_lost_while_its_changed_site_does_not_serve_it() {
     for (breaking, mending) in [
         ("access=origin", "access=shared"),
         ("key.headers=[\"x-team\"]", "key.headers=[]"),
+        ("tags=[\"xkey\"]", "tags=[\"cache-tag\"]"),
+        ("digests=true", "digests=false"),
         ("set_cookie=pass", "set_cookie=strip"),
         (
             "path=[{ prefix = \"/parts/\", bypass = true }]",

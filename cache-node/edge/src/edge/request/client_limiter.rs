@@ -125,7 +125,9 @@ impl ClientLimiter {
         };
         // Clients without a valid address share a bucket per proxy, even if that proxy is exempt.
         let client = match request.client_address {
-            Some(client) => Some(site.limits.counted_address(client)?),
+            Some(client) => {
+                Some(site.limits.counted_address(client, limit == ClientLimit::Misses)?)
+            }
             None => request.connection_address,
         };
         Some(Bucket {

@@ -20,6 +20,7 @@ use shoal_http::keys::{label, tags};
 use shoal_http::message::hop;
 use shoal_http::rewrite::follow::ContentSource;
 use shoal_http::rights;
+use shoal_http::site::may_be_anonymous;
 use shoal_proto::{Freshness, Header, Labels, ObjectHead, ObjectKey};
 
 use crate::clock;
@@ -205,6 +206,9 @@ impl FetcherState {
         source: ContentSource,
     ) -> Vec<Header> {
         let rules = &request.site.rules;
+        let is_anonymous = may_be_anonymous(&headers)
+            && request.credentials().is_empty()
+            && request.own_target() == &*request.target;
         let mut headers = parts::marked(tags::store_tags(&request.site, headers), None);
         if rules.set_cookie != SetCookie::Store {
             headers.retain(|header| header.name != "set-cookie");
@@ -226,7 +230,7 @@ impl FetcherState {
         headers.extend(is_for_login.then(rights::headers::build_login_mark));
         mark_guest_document(&mut headers, &request.credentials());
         headers.extend(find_source_mark(site, &headers, source));
-        headers.push(site.stamp.to_header());
+        headers.extend(site.stamp.to_headers(is_anonymous));
         headers
     }
 

@@ -331,8 +331,13 @@ impl FlightJob {
         classified: &ClassifiedResponse,
     ) -> Refresh {
         let rules = self.request.rules_of(head);
-        let tagged = (&classified.response.headers, &self.request.site.rules.tags[..]);
-        let labels = label::validated(&head.labels, &self.inner.secret, &head.site, tagged);
+        let add_tags = |labels, headers| {
+            let tagged = (headers, &self.request.site.rules.tags[..]);
+            label::validated(&labels, &self.inner.secret, &head.site, tagged)
+        };
+        // The site may have named a stored header in `tags` since, and a `304` need not repeat it.
+        let stored = hop::from_stored(&head.headers);
+        let labels = add_tags(add_tags(head.labels.clone(), &stored), &classified.response.headers);
         let labels = label::add_missing_scope(
             labels,
             &self.inner.secret,
