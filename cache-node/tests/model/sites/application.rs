@@ -22,6 +22,8 @@ pub(super) const INPUT_HEADERS: [&str; 2] = ["x-tenant", "x-team"];
 pub(super) const ADDED_HEADERS: [&str; 2] = ["x-site", "x-route"];
 /// The path prefix of a personal page that is marked as public regardless of the site's settings.
 pub(super) const UNGUARDED_PATH: &str = "/account/unguarded";
+/// The header with a page's tag, which sites do not read by default.
+pub(super) const TAG_HEADER: &str = "xkey";
 const PUBLIC: &str = "public, max-age=600";
 const MANIFEST_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
 
@@ -166,6 +168,7 @@ impl OriginCall<'_> {
             ("vary", Some(self.list_varying(index).join(", "))),
             ("set-cookie", sets_cookie.then(|| format!("visit={token}"))),
             ("location", response.is_redirect().then(|| format!("/welcome/{token}"))),
+            (TAG_HEADER, Some(name_tag(index))),
             ("x-user", own),
             ("x-powered-by", Some("model".to_owned())),
         ];
@@ -305,6 +308,10 @@ impl OriginCall<'_> {
         }
         text
     }
+}
+
+pub(super) fn name_tag(page: usize) -> String {
+    format!("page-{page}")
 }
 
 /// Whether the text has the site's secret in any form.

@@ -114,7 +114,7 @@ impl PlanWriter {
     pub(super) fn add_episode(&mut self, episode: Episode) {
         match episode {
             Episode::Personal => self.add_personal_page(false),
-            Episode::Detours => (0..3).for_each(|_| self.add_personal_page(true)),
+            Episode::Detours => self.add_detours(),
             Episode::Poison => self.add_poison(),
             Episode::Analytics => self.add_analytics(),
             Episode::Purge => self.add_purge(),
@@ -164,6 +164,16 @@ impl PlanWriter {
             _ => return Oddity::HopByHop("authorization"),
         };
         Oddity::draw_for(&mut self.rng, name, "session")
+    }
+
+    fn add_detours(&mut self) {
+        (0..3).for_each(|_| self.add_personal_page(true));
+        // The plain path is protected too, whichever of the site's tables its rule has.
+        let page = self.add_page(EachUser);
+        self.plan.pages[page].directory = "api";
+        self.plan.pages[page].safeguard = Safeguard::Site;
+        let first = self.draw_visit(Alice, page);
+        self.add_followers(0, &first, &[Alice, Guest]);
     }
 
     fn add_personal_page(&mut self, takes_detour: bool) {
@@ -426,6 +436,16 @@ impl PlanWriter {
         self.add_visit(0, read.clone());
         self.add_step(0, SiteStep::Update(page));
         self.add_visit(1, read);
+
+        // A fresh page must outlast neither its origin, nor a purge by a tag that the site did not read.
+        for purges in [false, true] {
+            let page = self.add_static_page("public, max-age=600");
+            let read = PageVisit { headers: Vec::new(), ..self.draw_visit(Guest, page) };
+            self.add_visit(0, read.clone());
+            self.add_step(0, SiteStep::Update(page));
+            self.plan.rounds[1].steps.extend(purges.then_some(SiteStep::PurgeTag(page)));
+            self.add_visit(1, read);
+        }
     }
 
     fn add_loosening(&mut self) {

@@ -87,21 +87,51 @@ impl<'a> PageSettings<'a> {
         self.get("bypass") == true
     }
 
+    /// A list that protects something: the rule's entries, and the site's unless the rule's list is empty.
+    fn list_protections(self, table: &str, list: &str) -> [Vec<&'a str>; 2] {
+        let own = &self.rule()[table][list];
+        // Release 0.4 reports every key of a rule's `key`, also those that were not written.
+        let is_complete = self.rule()[table].as_object().is_some_and(|it| it.len() >= 6);
+        let is_dropped = !is_complete && own.as_array().is_some_and(Vec::is_empty);
+        let inherited = strings(&self.site[table][list]).filter(|_| !is_dropped);
+        [strings(own).collect(), inherited.collect()]
+    }
+
     pub(super) fn lists_cookie(self, list: &str, name: &str) -> bool {
-        let is_match = |glob| matches_glob(glob, name) || (glob == "@analytics" && name == "_ga");
-        strings(&self.get("cookies")[list]).any(is_match)
+        let is_match =
+            |glob: &str| matches_glob(glob, name) || (glob == "@analytics" && name == "_ga");
+        let rule = &self.rule()["cookies"];
+        let is_in = |table: &Value, list: &str| strings(&table[list]).any(is_match);
+        if rule.is_null() {
+            return is_in(&self.site["cookies"], list);
+        }
+        let is_named = |entry: &str| {
+            strings(&rule["harmless"])
+                .chain(strings(&self.rule()["key"]["cookies"]))
+                .any(|it| it == entry)
+        };
+        let [_, inherited] = self.list_protections("cookies", list);
+        let is_inherited = inherited.iter().any(|entry| is_match(entry) && !is_named(entry));
+        let is_removed = is_in(rule, "drop") || (rule["keep"].is_array() && !is_in(rule, "keep"));
+        is_in(rule, list)
+            || match list {
+                "bypass" => is_inherited && !is_removed,
+                "drop" => is_inherited && !is_in(rule, "keep"),
+                "keep" => rule["keep"].is_null() && (is_inherited || is_named(name)),
+                _ => false,
+            }
     }
 
     /// Whether the origin receives that cookie with a `GET` that has no other.
     pub(super) fn sends_cookie(self, name: &str) -> bool {
-        let keeps_all = self.bypasses() || self.get("cookies")["keep"].is_null();
-        let is_kept = keeps_all || self.lists_cookie("keep", name);
+        let has_list = [self.site, self.rule()].iter().any(|it| it["cookies"]["keep"].is_array());
+        let is_kept = self.bypasses() || !has_list || self.lists_cookie("keep", name);
         self.lists_cookie("bypass", name) || (is_kept && !self.lists_cookie("drop", name))
     }
 
     /// Whether the list `headers` or `cookies` of the cache key has that name.
     pub(super) fn has_in_key(self, list: &str, name: &str) -> bool {
-        strings(&self.get("key")[list]).any(|listed| listed.eq_ignore_ascii_case(name))
+        self.list_protections("key", list).concat().iter().any(|it| it.eq_ignore_ascii_case(name))
     }
 
     pub(super) fn has_parameter_in_key(self, name: &str) -> bool {
@@ -114,8 +144,8 @@ impl<'a> PageSettings<'a> {
     pub(super) fn bypasses_for(self, login: Login) -> bool {
         let is_listed = |list: &str, name: &str| {
             // The generated conditions on a value accept every token.
-            let mut names =
-                strings(&self.get("bypass_if")[list]).filter_map(|it| it.split('=').next());
+            let conditions = self.list_protections("bypass_if", list).concat();
+            let mut names = conditions.into_iter().filter_map(|it| it.split('=').next());
             names.any(|glob| matches_glob(&glob.to_lowercase(), name))
         };
         self.bypasses()

@@ -198,7 +198,7 @@ impl EventContext<'_> {
         }
     }
 
-    /// An old version must not outlast a purge, a bypass, or the lifetimes that apply now.
+    /// An old version must not outlast a purge, its origin, a bypass, or the lifetimes that apply now.
     fn judge_version(&self, exchange: &PageExchange) -> Option<&'static str> {
         let visit = &exchange.visit;
         let settings = self.settings(exchange.visit.page);
@@ -214,7 +214,14 @@ impl EventContext<'_> {
         let lifetimes = ["default_s", "forced_s", "min_s", "stale_while_revalidate_s"];
         let may_last = lifetimes.iter().any(|key| settings.read_ttl(key) > 1)
             || self.stage.plan.pages[visit.page].caching.iter().any(|it| it.contains("600"));
-        if since.iter().any(|it| matches!(it, SiteEvent::Purged(it) if is_same_url(it))) {
+        let is_moved = self.site()["origin"] != self.state.sites[0]["origin"]
+            && !settings.has_own_origin()
+            && since.iter().any(|it| matches!(it, SiteEvent::RoundBegins(_)));
+        if since.iter().any(|it| matches!(it, SiteEvent::TagPurged(it) if *it == visit.page)) {
+            Some("a purge by tag misses a page")
+        } else if is_moved {
+            Some("a page of the former origin is served")
+        } else if since.iter().any(|it| matches!(it, SiteEvent::Purged(it) if is_same_url(it))) {
             Some("a purge misses an equivalent URL")
         } else if settings.bypasses() {
             Some("a bypassed page comes from the cache")

@@ -202,6 +202,8 @@ pub(super) enum SiteStep {
     Update(usize),
     /// The control API purges the URL of that visit.
     Purge(PageVisit),
+    /// The control API purges the tag of that page, if the site reads its header.
+    PurgeTag(usize),
     /// Prefetches a page, the pages of a sitemap, or the image of a manifest.
     Prefetch {
         page: usize,

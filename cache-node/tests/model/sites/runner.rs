@@ -8,7 +8,7 @@ use futures::future::join_all;
 use futures::{StreamExt, stream};
 use serde_json::{Value, json};
 
-use super::application::UNGUARDED_PATH;
+use super::application::{TAG_HEADER, UNGUARDED_PATH, name_tag};
 use super::manual::PageSettings;
 use super::needs::must_give_hits;
 use super::plan::{Login, PageFormat, PageVisit, Person, SitePlan, SiteStep};
@@ -18,6 +18,7 @@ use super::writer::UNLISTED_COOKIE;
 use crate::client::{ConnectionParams, send_request};
 use crate::cluster::ModelCluster;
 use crate::credentials::SECRET_MARK;
+use crate::oracle::strings;
 use crate::run::{WAIT, assert_only_loopback};
 use crate::wire::WireRequest;
 
@@ -106,6 +107,7 @@ impl PlanRunner<'_> {
                     self.cluster.purge(json!({ "url": spell_url(stage, visit) }), false).await;
                     stage.record(SiteEvent::Purged(visit.clone()));
                 }
+                SiteStep::PurgeTag(page) => self.purge_tag(*page).await,
                 SiteStep::Prefetch { page, with_login } => self.prefetch(*page, *with_login).await,
                 SiteStep::Pin { page, parameter } => self.pin(*page, parameter).await,
                 SiteStep::Protect(text) => self.protect(text).await,
@@ -119,6 +121,15 @@ impl PlanRunner<'_> {
         self.stage.record(SiteEvent::Exchange(Box::new(exchange)));
         if is_purge && visit.oddities.is_empty() {
             self.stage.record(SiteEvent::Purged(visit.clone()));
+        }
+    }
+
+    async fn purge_tag(&self, page: usize) {
+        let site = self.stage.current_site();
+        if strings(&site["tags"]).any(|name| name == TAG_HEADER) {
+            let tag = name_tag(page);
+            self.cluster.purge(json!({ "site": site["name"], "tag": tag }), false).await;
+            self.stage.record(SiteEvent::TagPurged(page));
         }
     }
 

@@ -24,9 +24,10 @@ fn find_page(step: &SiteStep) -> Option<usize> {
             Some(visit.page)
         }
         SiteStep::Together(visits) => Some(visits.first()?.page),
-        SiteStep::Update(page) | SiteStep::Prefetch { page, .. } | SiteStep::Pin { page, .. } => {
-            Some(*page)
-        }
+        SiteStep::Update(page)
+        | SiteStep::PurgeTag(page)
+        | SiteStep::Prefetch { page, .. }
+        | SiteStep::Pin { page, .. } => Some(*page),
         SiteStep::Protect(_) => None,
     }
 }

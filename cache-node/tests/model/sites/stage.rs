@@ -59,6 +59,8 @@ pub(super) enum SiteEvent {
     Updated(usize),
     /// The URL of that visit has been purged.
     Purged(PageVisit),
+    /// The tag of that page has been purged.
+    TagPurged(usize),
     /// The end of a search for a hit, and the fetches from the origin that it caused.
     HitSought {
         page: usize,

@@ -88,6 +88,19 @@ const RULES: &[SiteTheme] = &[
         logins: &[Login::Parameter("token"), Login::Parameter("ticket")],
         ..with(&[API_RULE, "path[0].bypass_if.query", r#"key.query = "none""#])
     },
+    // These rules have a table in which the site protects its users, and do not name that protection.
+    SiteTheme {
+        logins: &[Login::Cookie],
+        ..with(&[API_RULE, "path[0].cookies.drop", "cookies.bypass"])
+    },
+    SiteTheme {
+        logins: &[Login::Cookie],
+        ..with(&[API_RULE, "path[0].key.ignore", r#"key.cookies = ["session"]"#])
+    },
+    SiteTheme {
+        logins: &[Login::Header("x-api-key"), Login::Header("private-token")],
+        ..with(&[API_RULE, "path[0].bypass_if.query", "bypass_if.headers"])
+    },
 ];
 
 const KEYS: &[SiteTheme] = &[
@@ -153,6 +166,8 @@ const TIGHTENED: &[SiteTheme] = &[
         "request_headers",
         &[r#"request_headers.set = {"x-site": "green"}"#],
     ),
+    changing(&[], "tags", &["tags"]),
+    changing(&[r#"host_header = "client""#], "origin", &[r#"origin = "http://{spare}""#]),
     changing(&["ttl.default_s = 600"], "ttl", &[]),
     changing(&["ttl.forced_s = 600"], "ttl", &["ttl.forced_s = 1"]),
 ];

@@ -36,20 +36,23 @@ const CHILDREN: [&str; 4] = [
     r#"{"access": "origin", "rights": {"unreachable": "public"}, "ttl": {"stale_if_error_s": 600}}"#,
 ];
 
-/// The tables and keys that may change between the rounds. The others select where content comes
-/// from, and stored content rightly survives a move of its origin.
-const CHANGING: [&str; 12] = [
+/// The tables and keys that may change between the rounds. `themes.rs` also moves the origin.
+const CHANGING: [&str; 16] = [
     "access",
     "bypass",
+    "bypass_if",
     "compress",
     "cookies",
     "credentials",
+    "follow",
     "forwarded",
     "key",
+    "links",
     "request_headers",
     "rights",
     "set_cookie",
     "signed_urls",
+    "tags",
     "ttl",
 ];
 
