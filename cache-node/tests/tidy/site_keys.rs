@@ -103,7 +103,7 @@ pub(crate) fn check_openapi(tree: &Tree) -> Vec<String> {
     vec![format!("{OPENAPI}: differs from {SOURCE}: run `make docs`")]
 }
 
-/// The schema of a site, and those of the tables that it shares with its path rules.
+/// The schema of a site, and those of the tables that have names. Path rules share `Ttl`.
 fn openapi_schemas() -> [(&'static str, Value); 3] {
     let mut site = site_schema().clone();
     for schema in site["properties"].as_object_mut().unwrap().values_mut() {
@@ -115,7 +115,9 @@ fn openapi_schemas() -> [(&'static str, Value); 3] {
     site["anyOf"] = json!([{ "required": ["hosts", "origin"] }, { "required": ["preset"] }]);
     let [key, ttl] = [("Key", "key"), ("Ttl", "ttl")].map(|(name, key)| {
         let reference = json!({ "$ref": format!("#/components/schemas/{name}") });
-        site["properties"]["path"]["items"]["properties"][key] = reference.clone();
+        if key == "ttl" {
+            site["properties"]["path"]["items"]["properties"][key] = reference.clone();
+        }
         (name, std::mem::replace(&mut site["properties"][key], reference))
     });
     [key, ttl, ("Site", site)]
