@@ -45,6 +45,7 @@ macro_rules! metrics {
     (@field $metric:ident $value:literal) => { $metric.with_label_values(&[$value]) };
 }
 
+mod causes;
 mod frequent_names;
 mod index;
 mod labels;
@@ -61,6 +62,7 @@ use std::time::Duration;
 
 use prometheus::{Gauge, Histogram, IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
 
+pub use causes::{CauseCounter, CauseCounts};
 pub use frequent_names::FrequentNames;
 pub use index::IndexMetrics;
 pub use labels::{
@@ -70,7 +72,7 @@ pub use machine::{CertificateMetrics, DiskMetrics, MemberMetrics};
 pub use miss_curve::{CURVE_PERCENTS, MissCurveMetrics};
 pub use pins::PinMetrics;
 pub use registry::Metrics;
-pub use sites::{SiteCounters, SiteMetrics};
+pub use sites::{FindingLabels, SiteCounters, SiteMetrics};
 pub use store::StoreMetrics;
 pub use transfer::TransferMetrics;
 
@@ -142,6 +144,12 @@ impl EdgeMetrics {
                 counters.responses[class as usize].inc();
                 if tier == ResponseSource::Edge && class == StatusClass::ClientError {
                     counters.refusals.inc();
+                }
+                if tier == ResponseSource::Edge
+                    && class == StatusClass::Redirection
+                    && status != 304
+                {
+                    counters.own_redirects.inc();
                 }
                 counters.response_bytes.get(tier).clone()
             })

@@ -9,6 +9,7 @@
 //!
 //! | module | purpose |
 //! |---|---|
+//! | `diagnosis` | the problems of a site, with their causes and remedies |
 //! | `names` | expands names of images, models and prefixes into requests |
 //! | `request_headers` | normalises a client's headers |
 //! | `pins` | what a pin stores for a URL, and who may read it |
@@ -31,6 +32,7 @@
 pub mod byte_set;
 pub mod caching;
 pub mod config;
+pub mod diagnosis;
 mod hash;
 #[cfg(test)]
 mod headers_tests;

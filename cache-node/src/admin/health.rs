@@ -7,7 +7,6 @@ use shoal_base::health::HealthLevel::{self, Critical, Info, Warning};
 use shoal_base::health::{ClusterHealth, HealthFinding, ObservedMember, format_names};
 
 use super::pins::PinCounts;
-use super::sites::SiteSummary;
 use super::{ClusterReport, MemberReport};
 
 /// Smallest clock skew that is reported, in milliseconds.
@@ -31,7 +30,8 @@ pub(crate) fn judge_report(report: &ClusterReport) -> ClusterHealth {
     }));
     further.extend(judge_clocks(members));
     further.extend(judge_pins(report.pins.unwrap_or_default()));
-    further.extend(report.sites.iter().filter_map(judge_site).take(FINDINGS_PER_KIND_MAX));
+    let of_sites = report.sites.iter().flat_map(|site| &site.findings);
+    further.extend(of_sites.take(FINDINGS_PER_KIND_MAX).map(|it| it.finding.clone()));
     let observed: Vec<_> = members.iter().map(observe_member).collect();
     ClusterHealth::judge(report.leader.is_some(), &observed, further)
 }
@@ -140,11 +140,6 @@ fn judge_pins(pins: PinCounts) -> impl Iterator<Item = HealthFinding> {
         HealthFinding::new(level, code, format!("{count} {subject} {problem}"))
             .with_remedy("see `shoal pins`")
     })
-}
-
-fn judge_site(site: &SiteSummary) -> Option<HealthFinding> {
-    let level = if site.last_minute.counts.server_errors > 0 { Critical } else { Warning };
-    Some(HealthFinding::new(level, "site", site.problem.clone()?))
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@
 //! | `report` | PURE: the status of a cluster |
 //! | `health` | PURE: the verdict on that status |
 //! | `sites` | PURE: the traffic and the state of each site |
+//! | `site_findings` | PURE: what is wrong with a site, why, and what helps |
 //! | `listing` | the documents of `shoal ls` |
 //! | `changes` | the documents of `shoal history` |
 //! | `pins` | the documents about pins |
@@ -43,6 +44,7 @@ mod page;
 pub mod pins;
 pub mod prefetches;
 pub(crate) mod report;
+pub mod site_findings;
 pub mod sites;
 mod status;
 mod tls;

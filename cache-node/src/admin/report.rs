@@ -156,7 +156,8 @@ impl ClusterReport {
             let by_role = right.role.cmp(&left.role);
             by_role.then_with(|| name_order(&left.name).cmp(&name_order(&right.name)))
         });
-        let sites = summarize_sites(answers.iter().flat_map(|answer| &answer.sites));
+        let sites =
+            summarize_sites(answers.iter().map(|answer| (answer.name.as_str(), &answer.sites)));
         let figures = answers.iter().filter_map(|answer| answer.figures.as_ref());
         let report = Self {
             at_ms,
@@ -348,6 +349,7 @@ pub(crate) mod tests {
             requests: 15,
             server_errors: 1,
             refusals: 0,
+            own_redirects: 0,
             stale_responses: 2,
             content_bytes: 1000,
             origin_requests: 6,

@@ -6,8 +6,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A larger share of 5xx responses is a problem, as in the alert `ShoalErrors`.
-const SERVER_ERRORS_PERCENT_MAX: u64 = 1;
+use super::site_findings::{NodeFinding, SiteFinding, combine_findings};
 
 /// The state of a site's origins. The cluster's state is the worst that a node reports.
 #[derive(
@@ -48,6 +47,9 @@ pub struct TrafficCounts {
     /// 4xx responses that Shoal generated itself, such as 403 and 429.
     #[serde(default)]
     pub refusals: u64,
+    /// Redirects that Shoal generated itself, and stored ones that loop.
+    #[serde(default)]
+    pub own_redirects: u64,
     /// Stale responses sent to clients.
     pub stale_responses: u64,
     /// Body bytes sent to clients, without Shoal's own error pages.
@@ -80,6 +82,7 @@ impl TrafficCounts {
             requests: apply(self.requests, other.requests),
             server_errors: apply(self.server_errors, other.server_errors),
             refusals: apply(self.refusals, other.refusals),
+            own_redirects: apply(self.own_redirects, other.own_redirects),
             stale_responses: apply(self.stale_responses, other.stale_responses),
             content_bytes: apply(self.content_bytes, other.content_bytes),
             origin_requests: apply(self.origin_requests, other.origin_requests),
@@ -93,7 +96,8 @@ impl TrafficCounts {
     /// many clients, and a limit rejects clients without any origin request.
     fn not_offloaded(self) -> u64 {
         let served_or_failed = self.origin_successes.saturating_add(self.server_errors);
-        self.origin_requests.max(served_or_failed).saturating_add(self.refusals).min(self.requests)
+        let turned_away = self.refusals.saturating_add(self.own_redirects);
+        self.origin_requests.max(served_or_failed).saturating_add(turned_away).min(self.requests)
     }
 
     /// Requests to origins that have ended, with or without an error.
@@ -109,7 +113,7 @@ pub struct TrafficSummary {
     #[serde(flatten)]
     pub counts: TrafficCounts,
     /// Percentage of the requests that were served without a request to an origin; null without
-    /// requests. Validations, refusals and 5xx responses are no offload.
+    /// requests. Validations, refusals, `own_redirects` and 5xx responses are no offload.
     pub request_offload_percent: Option<f64>,
     /// Percentage of `content_bytes` that origins did not have to send; null without such bytes.
     pub byte_offload_percent: Option<f64>,
@@ -154,6 +158,8 @@ pub struct SiteFigures {
     /// The headers, cookies and parameters that most often cost a hit, by reason and then by a
     /// name such as `cookie _ga`. The counts are lower bounds.
     pub costly_names: BTreeMap<String, BTreeMap<String, u64>>,
+    /// One node's verdict; `None` in sums, and from earlier releases.
+    pub findings: Option<Vec<NodeFinding>>,
 }
 
 impl SiteFigures {
@@ -172,31 +178,6 @@ impl SiteFigures {
             *self.uncached.entry(reason.clone()).or_default() += count;
         }
     }
-
-    /// A sentence about what is wrong with the site `name`, if anything is.
-    pub fn describe_problem(&self, name: &str) -> Option<String> {
-        let TrafficCounts { requests, server_errors, stale_responses, .. } = self.last_minute;
-        let subject = if self.origin_state == OriginCondition::Failing {
-            format!("the origin of site {name:?} is failing")
-        } else if server_errors * 100 > requests * SERVER_ERRORS_PERCENT_MAX {
-            format!("site {name:?} has errors")
-        } else {
-            return None;
-        };
-        let errors = self.last_minute.origin_errors;
-        let results = self.last_minute.origin_results();
-        let responses = match requests {
-            0 => "no client got a response".to_owned(),
-            _ => format!(
-                "{server_errors} of {requests} responses were 5xx and {stale_responses} were stale"
-            ),
-        };
-        let origin = match errors {
-            0 => String::new(),
-            _ => format!("{errors} of {results} origin requests failed; "),
-        };
-        Some(format!("{subject}: in the last minute, {origin}{responses}"))
-    }
 }
 
 /// One site, summed over the nodes that answered and report their sites.
@@ -206,9 +187,10 @@ pub struct SiteSummary {
     pub name: String,
     /// The state of its origins.
     pub origin_state: OriginCondition,
-    /// What is wrong; null unless its origins are failing, or over 1 % of the last minute's
-    /// responses were 5xx.
+    /// The message of its first finding; null without one.
     pub problem: Option<String>,
+    /// What is wrong, why, and what helps; the most urgent first.
+    pub findings: Vec<SiteFinding>,
     /// Since each node started.
     pub total: TrafficSummary,
     /// In the last minute.
@@ -220,27 +202,37 @@ pub struct SiteSummary {
     pub costly_names: BTreeMap<String, BTreeMap<String, u64>>,
 }
 
-/// Sums the figures of all nodes by site. Order: with a problem, waiting, most requested.
+/// Sums the figures of the named nodes by site. Order: most urgent finding, waiting, most requested.
 pub(super) fn summarize_sites<'a>(
-    reported: impl Iterator<Item = (&'a String, &'a SiteFigures)>,
+    reported: impl Iterator<Item = (&'a str, &'a BTreeMap<String, SiteFigures>)>,
 ) -> Vec<SiteSummary> {
-    let mut sums: BTreeMap<&str, SiteFigures> = BTreeMap::new();
-    for (name, figures) in reported {
-        sums.entry(name.as_str()).or_default().absorb(figures);
+    let mut by_site: BTreeMap<&str, Vec<(&str, &SiteFigures)>> = BTreeMap::new();
+    for (node, sites) in reported {
+        for (name, figures) in sites {
+            by_site.entry(name.as_str()).or_default().push((node, figures));
+        }
     }
-    let sites = sums.into_iter().map(|(name, figures)| SiteSummary {
-        name: name.to_owned(),
-        origin_state: figures.origin_state,
-        problem: figures.describe_problem(name),
-        total: figures.total.into(),
-        last_minute: figures.last_minute.into(),
-        uncached: figures.uncached,
-        costly_names: figures.costly_names,
+    let sites = by_site.into_iter().map(|(name, mut nodes)| {
+        nodes.sort_by_key(|(node, _)| *node);
+        let mut sum = SiteFigures::default();
+        nodes.iter().for_each(|(_, figures)| sum.absorb(figures));
+        let findings = combine_findings(name, &nodes);
+        SiteSummary {
+            name: name.to_owned(),
+            origin_state: sum.origin_state,
+            problem: findings.first().map(|it| it.finding.message.clone()),
+            findings,
+            total: sum.total.into(),
+            last_minute: sum.last_minute.into(),
+            uncached: sum.uncached,
+            costly_names: sum.costly_names,
+        }
     });
     let mut sites: Vec<_> = sites.collect();
     sites.sort_by_key(|it| {
         let is_waiting = it.origin_state == OriginCondition::Waiting;
-        std::cmp::Reverse((it.problem.is_some(), is_waiting, it.total.counts.requests))
+        let level = it.findings.first().map(|first| first.finding.level);
+        std::cmp::Reverse((level, is_waiting, it.total.counts.requests))
     });
     sites
 }
@@ -296,8 +288,8 @@ mod tests {
         let reported = [
             ("busy", OriginCondition::Ok, 1_000, 10),
             ("hung", OriginCondition::Waiting, 0, 0),
-            ("limited", OriginCondition::Idle, 5, 1),
-            ("shop", OriginCondition::Failing, 10, 0),
+            ("limited", OriginCondition::Idle, 5, 3),
+            ("shop", OriginCondition::Failing, 10, 1),
             ("shop", OriginCondition::Ok, 10, 0),
         ];
         let reported = reported.map(|(name, origin_state, requests, server_errors)| {
@@ -305,11 +297,17 @@ mod tests {
             let uncached = BTreeMap::from([("no_store".to_owned(), 2)]);
             let names = BTreeMap::from([("cookie a".to_owned(), 3)]);
             let costly_names = BTreeMap::from([("variant".to_owned(), names)]);
-            let figures =
-                SiteFigures { origin_state, total, last_minute: total, uncached, costly_names };
-            (name.to_owned(), figures)
+            let figures = SiteFigures {
+                origin_state,
+                total,
+                last_minute: total,
+                uncached,
+                costly_names,
+                findings: None,
+            };
+            BTreeMap::from([(name.to_owned(), figures)])
         });
-        let sites = summarize_sites(reported.iter().map(|site| (&site.0, &site.1)));
+        let sites = summarize_sites(reported.iter().map(|sites| ("node", sites)));
         let order: Vec<_> =
             sites.iter().map(|it| (it.name.as_str(), it.problem.is_some())).collect();
         assert_eq!(order, [("shop", true), ("limited", true), ("hung", false), ("busy", false)]);

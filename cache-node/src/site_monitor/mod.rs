@@ -1,9 +1,9 @@
-//! Samples each site's counters, reports its figures, and logs when it has errors or its origins start
-//! or stop failing.
+//! Samples each site's counters, reports its figures and findings, and logs when those change.
 //!
-//! Decision: everything is derived from the exported counters, so requests do no further work, and the
-//! status agrees with the metrics.
+//! Decision: nodes judge their own traffic, and export the verdict. The status and the dashboards only
+//! collect it, so they cannot disagree.
 
+pub(crate) mod verdict;
 mod window;
 
 use std::collections::BTreeMap;
@@ -11,8 +11,9 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use crate::admin::site_findings::SiteFinding;
 use crate::admin::sites::{SiteFigures, TrafficCounts};
-use crate::metrics::{ResponseSource, SiteCounters, SiteMetrics, StatusClass};
+use crate::metrics::{FindingLabels, ResponseSource, SiteCounters, SiteMetrics, StatusClass};
 use window::{STEP, SiteHealthEvent, SiteWindow};
 
 #[derive(Clone)]
@@ -33,6 +34,9 @@ impl SiteMonitor {
             for (site, event) in self.take_samples() {
                 match event {
                     SiteHealthEvent::Problem(problem) => tracing::warn!(site, "{problem}"),
+                    SiteHealthEvent::Ended(code) => {
+                        tracing::info!(site, "the finding {code} about site {site:?} has ended");
+                    }
                     SiteHealthEvent::OriginRecovered => {
                         tracing::info!(site, "the origin of site {site:?} has recovered");
                     }
@@ -48,9 +52,14 @@ impl SiteMonitor {
         for (name, counters) in self.metrics.list() {
             let Some(total) = read_counts(&counters) else { continue };
             let mut window = earlier.remove(&name).unwrap_or_default();
-            events.extend(window.record(&name, total).map(|event| (name.clone(), event)));
+            let recorded = window.record(&name, total, counters.causes.take());
+            events.extend(recorded.into_iter().map(|event| (name.clone(), event)));
             windows.insert(name, window);
         }
+        let labels = windows.iter().flat_map(|(site, window)| {
+            window.findings.iter().map(move |finding| build_labels(site, finding))
+        });
+        self.metrics.set_findings(labels.collect());
         events
     }
 
@@ -67,13 +76,22 @@ impl SiteMonitor {
         let mut sites = BTreeMap::new();
         for (name, counters) in self.metrics.list() {
             let Some(total) = read_counts(&counters) else { continue };
-            let figures = windows.get(&name).unwrap_or(&unsampled).build_figures(total);
+            let figures = windows
+                .get(&name)
+                .unwrap_or(&unsampled)
+                .build_figures(total, counters.causes.read());
             let uncached = counters.list_uncached();
             let costly_names = counters.costly_names.list();
             sites.insert(name, SiteFigures { uncached, costly_names, ..figures });
         }
         sites
     }
+}
+
+/// Omits the message, which has figures and names that clients have chosen.
+fn build_labels(site: &str, found: &SiteFinding) -> FindingLabels {
+    let level = format!("{:?}", found.finding.level).to_lowercase();
+    [site, found.finding.code, &level, found.cause, &found.finding.remedy].map(str::to_owned)
 }
 
 /// A site's totals; `None` before its first traffic.
@@ -87,6 +105,7 @@ fn read_counts(site: &SiteCounters) -> Option<TrafficCounts> {
         requests: site.responses.iter().map(|counter| counter.get()).sum(),
         server_errors: site.responses[server_error].get(),
         refusals: site.refusals.get(),
+        own_redirects: site.own_redirects.get(),
         stale_responses: site.stale_responses.iter().map(|counter| counter.get()).sum(),
         content_bytes: content_sources.map(|source| site.response_bytes.get(source).get()).sum(),
         origin_requests: site.origin_requests.get(),

@@ -1,4 +1,5 @@
-//! PURE. The last minute of one site's counters on one node, and whether its origins are failing.
+//! PURE. The last minute of one site's counters on one node, whether its origins are failing, and
+//! what to log. `verdict` derives the site's findings from it.
 //!
 //! The state follows the newest results, so a busy origin is judged within seconds and a quiet one
 //! over the whole minute. Failure and recovery have different thresholds, so the state does not flap.
@@ -6,11 +7,16 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use shoal_http::diagnosis::causes::SiteProblem;
+
+use super::verdict::{SiteStep, judge_steps};
+use crate::admin::site_findings::{NodeFinding, SiteFinding, combine_findings};
 use crate::admin::sites::{OriginCondition, SiteFigures, TrafficCounts};
+use crate::metrics::CauseCounts;
 
 /// Interval between two samples.
 pub(super) const STEP: Duration = Duration::from_secs(2);
-/// Number of samples: one minute. A lasting problem is logged again after as many steps.
+/// Number of samples: one minute. Lasting errors are logged again after as many steps.
 const SAMPLES_MAX: usize = 30;
 /// An origin's state is derived from the shortest period with this many steps and results.
 const JUDGED_STEPS_MIN: usize = 3;
@@ -26,6 +32,8 @@ const RECOVERED_PERCENT: u64 = 1;
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum SiteHealthEvent {
     Problem(String),
+    /// The finding with this code has ended.
+    Ended(&'static str),
     OriginRecovered,
 }
 
@@ -33,21 +41,35 @@ pub(super) enum SiteHealthEvent {
 pub(super) struct SiteWindow {
     /// The totals at each step, oldest first.
     samples: VecDeque<TrafficCounts>,
+    /// What was counted between these samples, newest first.
+    steps: VecDeque<SiteStep>,
+    /// The verdict at the last sample.
+    verdict: Vec<NodeFinding>,
+    /// That verdict in words.
+    pub(super) findings: Vec<SiteFinding>,
     is_failing: bool,
-    /// Steps until a lasting problem is logged again.
+    /// Steps until lasting errors are logged again.
     quiet_steps: usize,
 }
 
 impl Default for SiteWindow {
     fn default() -> Self {
         let samples = VecDeque::from([TrafficCounts::default()]);
-        Self { samples, is_failing: false, quiet_steps: 0 }
+        Self {
+            samples,
+            steps: VecDeque::new(),
+            verdict: Vec::new(),
+            findings: Vec::new(),
+            is_failing: false,
+            quiet_steps: 0,
+        }
     }
 }
 
 impl SiteWindow {
     /// The site's figures, without uncached responses, if its counters are now at `total`.
-    pub(super) fn build_figures(&self, total: TrafficCounts) -> SiteFigures {
+    /// `causes` were counted since the last sample.
+    pub(super) fn build_figures(&self, total: TrafficCounts, causes: CauseCounts) -> SiteFigures {
         let last_minute = total.since(self.samples.front().copied().unwrap_or_default());
         let starts = self.samples.iter().rev().skip(JUDGED_STEPS_MIN - 1);
         let mut periods = starts.map(|start| total.since(*start));
@@ -55,7 +77,14 @@ impl SiteWindow {
         let has_new_errors =
             self.samples.back().is_some_and(|last| total.origin_errors > last.origin_errors);
         let origin_state = self.judge_origin(judged.unwrap_or(last_minute), has_new_errors);
-        SiteFigures { origin_state, total, last_minute, ..SiteFigures::default() }
+        let newest = self.build_step(total, causes);
+        let steps: Vec<_> = std::iter::once(&newest).chain(&self.steps).collect();
+        let findings = Some(judge_steps(&steps, origin_state, &self.verdict));
+        SiteFigures { origin_state, total, last_minute, findings, ..SiteFigures::default() }
+    }
+
+    fn build_step(&self, total: TrafficCounts, causes: CauseCounts) -> SiteStep {
+        SiteStep { traffic: total.since(self.samples.back().copied().unwrap_or_default()), causes }
     }
 
     fn judge_origin(&self, period: TrafficCounts, has_new_errors: bool) -> OriginCondition {
@@ -76,18 +105,40 @@ impl SiteWindow {
     }
 
     /// Adds the sample of one step for the site `name`.
-    pub(super) fn record(&mut self, name: &str, total: TrafficCounts) -> Option<SiteHealthEvent> {
+    pub(super) fn record(
+        &mut self,
+        name: &str,
+        total: TrafficCounts,
+        causes: CauseCounts,
+    ) -> Vec<SiteHealthEvent> {
         // The site was deleted and created again within a step.
         if self.samples.back().is_some_and(|last| total.requests < last.requests) {
             *self = Self::default();
         }
-        let figures = self.build_figures(total);
+        let figures = self.build_figures(total, causes.clone());
+        self.steps.push_front(self.build_step(total, causes));
+        self.steps.truncate(SAMPLES_MAX - 1);
         if self.samples.len() >= SAMPLES_MAX {
             self.samples.pop_front();
         }
         self.samples.push_back(total);
+        let earlier =
+            std::mem::replace(&mut self.findings, combine_findings(name, &[("", &figures)]));
+        self.verdict = figures.findings.unwrap_or_default();
+        let mut events = Vec::from_iter(self.report_errors(figures.origin_state));
+        for problem in SiteProblem::ALL.into_iter().filter(|it| *it != SiteProblem::Errors) {
+            events.extend(match (describe(&earlier, problem), describe(&self.findings, problem)) {
+                (None, Some(text)) => Some(SiteHealthEvent::Problem(text)),
+                (Some(_), None) => Some(SiteHealthEvent::Ended(problem.code())),
+                _ => None,
+            });
+        }
+        events
+    }
+
+    fn report_errors(&mut self, origin_state: OriginCondition) -> Option<SiteHealthEvent> {
         self.quiet_steps = self.quiet_steps.saturating_sub(1);
-        match (self.is_failing, figures.origin_state) {
+        match (self.is_failing, origin_state) {
             (true, OriginCondition::Ok) => {
                 self.is_failing = false;
                 self.quiet_steps = SAMPLES_MAX;
@@ -97,10 +148,15 @@ impl SiteWindow {
             _ if self.quiet_steps > 0 => return None,
             _ => {}
         }
-        let problem = figures.describe_problem(name)?;
+        let problem = describe(&self.findings, SiteProblem::Errors)?;
         self.quiet_steps = SAMPLES_MAX;
         Some(SiteHealthEvent::Problem(problem))
     }
+}
+
+fn describe(findings: &[SiteFinding], problem: SiteProblem) -> Option<String> {
+    let found = findings.iter().find(|it| it.finding.code == problem.code())?;
+    Some(found.finding.to_string())
 }
 
 #[cfg(test)]
@@ -117,13 +173,14 @@ mod tests {
         for (step, (_, successes, errors)) in steps.enumerate() {
             total.origin_successes += successes;
             total.origin_errors += errors;
-            match window.record("shop", total) {
+            match window.record("shop", total, CauseCounts::default()).pop() {
                 Some(SiteHealthEvent::Problem(_)) => events.push((step, "failing")),
                 Some(SiteHealthEvent::OriginRecovered) => events.push((step, "recovered")),
+                Some(SiteHealthEvent::Ended(code)) => events.push((step, code)),
                 None => {}
             }
         }
-        (events, window.build_figures(total))
+        (events, window.build_figures(total, CauseCounts::default()))
     }
 
     #[test]
@@ -132,6 +189,20 @@ mod tests {
         assert_eq!(events, [(40, "failing"), (70, "failing"), (77, "recovered")]);
         assert_eq!(figures.origin_state, OriginCondition::Ok);
         assert_eq!((figures.total.origin_errors, figures.last_minute.origin_errors), (3_500, 0));
+    }
+
+    #[test]
+    fn a_finding_is_logged_once_and_ends_a_minute_after_the_last_traffic() {
+        let mut window = SiteWindow::default();
+        let total = TrafficCounts { requests: 20, ..TrafficCounts::default() };
+        let looping =
+            CauseCounts { responses: [("self_redirect", 20)].into(), ..Default::default() };
+        assert!(matches!(window.record("shop", total, looping)[..], [SiteHealthEvent::Problem(_)]));
+        for _ in 1..SAMPLES_MAX {
+            assert_eq!(window.record("shop", total, CauseCounts::default()), []);
+        }
+        let events = window.record("shop", total, CauseCounts::default());
+        assert_eq!(events, [SiteHealthEvent::Ended("site_loops")]);
     }
 
     #[test]
@@ -159,11 +230,12 @@ mod tests {
     fn a_hanging_origin_is_reported_although_its_clients_have_left() {
         let window = SiteWindow::default();
         let sent = TrafficCounts { origin_requests: 15, ..TrafficCounts::default() };
-        assert_eq!(window.build_figures(sent).origin_state, OriginCondition::Waiting);
-        let figures = window.build_figures(TrafficCounts { origin_errors: 4, ..sent });
-        let text = figures.describe_problem("shop").unwrap();
+        let build = |total| window.build_figures(total, CauseCounts::default());
+        assert_eq!(build(sent).origin_state, OriginCondition::Waiting);
+        let figures = build(TrafficCounts { origin_errors: 4, ..sent });
+        let text = combine_findings("shop", &[("", &figures)]).remove(0).finding.message;
         assert!(
-            text.ends_with("4 of 4 origin requests failed; no client got a response"),
+            text.contains("4 of 4 origin requests failed; no client got a response. "),
             "{text}"
         );
     }

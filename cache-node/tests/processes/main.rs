@@ -94,6 +94,7 @@ mod servers;
 mod service;
 mod sharing;
 mod signed_ranges;
+mod site_findings;
 mod sitemaps;
 mod sites;
 #[path = "../../../ci/skip.rs"]

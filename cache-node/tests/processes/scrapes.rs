@@ -4,8 +4,9 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
-use crate::common::{Client, Cluster, ClusterSetup, Origin, run, turn};
+use crate::common::{Client, Cluster, ClusterSetup, Origin, run, turn, until};
 
 /// Saves every member's metrics to a file.
 fn scrape(cluster: &Cluster, folder: &Path) -> Vec<PathBuf> {
@@ -34,6 +35,10 @@ fn metrics_pass_promtool_and_cover_dashboards_and_alerts() {
             assert_eq!(cluster.edge(node).get(target).unwrap().head.status, 200);
         }
     }
+    until("a finding has a series", Duration::from_secs(30), || {
+        cluster.edge(0).get("/o/100/busy?status=500&cc=no-store").unwrap();
+        (cluster.metric("node-0", "shoal_site_findings") > 0.0).then_some(())
+    });
     let scrapes = scrape(&cluster, folder.path());
     for file in &scrapes {
         let mut linter = Command::new("promtool");

@@ -38,6 +38,12 @@ impl FrequentNames {
         }
     }
 
+    /// Returns the counts, and starts again at zero.
+    #[must_use]
+    pub fn take(&self) -> Self {
+        Self(Mutex::new(std::mem::take(&mut *self.0.lock())))
+    }
+
     /// The most frequent names of each reason, with their counts.
     pub fn list(&self) -> BTreeMap<String, BTreeMap<String, u64>> {
         let by_reason = self.0.lock().clone();

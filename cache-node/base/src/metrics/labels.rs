@@ -17,7 +17,8 @@ named! {
         Origin = "origin",
         /// The origin; the response is passed through uncached.
         Pass = "pass",
-        /// The edge itself: errors and `304` responses.
+        /// The edge itself: errors, redirects and `304` responses. Metrics also count stored 5xx
+        /// responses and stored loops here, since they are no hits.
         Edge = "edge",
     }
 }

@@ -2,18 +2,22 @@
 //! Prometheus cannot compute a rate from the first sample, until the site is removed.
 //!
 //! Invariant: the number of series depends on the configured sites, never on requests. Only the
-//! series of uncached responses appear on first use, since most reasons never occur for a site.
+//! series of uncached responses and of findings appear on first use, since most never occur for a site.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use parking_lot::{Mutex, RwLock};
-use prometheus::{IntCounter, IntCounterVec};
+use prometheus::{IntCounter, IntCounterVec, IntGaugeVec};
 
 use super::{
-    ClientLimit, FrequentNames, Metrics, PerSource, ResponseSource, StaleReason, StatusClass,
+    CauseCounter, ClientLimit, FrequentNames, Metrics, PerSource, ResponseSource, StaleReason,
+    StatusClass,
 };
+
+/// The site, code, level, cause and remedy of a finding.
+pub type FindingLabels = [String; 5];
 
 /// The counters of one site.
 #[derive(Debug)]
@@ -46,6 +50,10 @@ pub struct SiteCounters {
     pub signature_refusals: IntCounter,
     /// 4xx responses that the node generated itself.
     pub refusals: IntCounter,
+    /// Redirects that the node generated itself, and stored ones that loop.
+    pub own_redirects: IntCounter,
+    /// Responses that contribute to a problem of the site. Not exported.
+    pub causes: CauseCounter,
     /// The headers, cookies and parameters that cost hits. Not exported.
     pub costly_names: FrequentNames,
     uncached: UncachedCounters,
@@ -118,10 +126,15 @@ metrics! {
         signature_refusals: IntCounterVec = counters("shoal_site_signature_refusals_total", "site");
         /// 4xx responses that the node generated itself.
         refusals: IntCounterVec = counters("shoal_site_refusals_total", "site");
+        /// Redirects that are no hits: those that the node generated itself, and stored ones that loop.
+        own_redirects: IntCounterVec = counters("shoal_site_own_redirects_total", "site");
+        /// 1 while the node reports this finding about a site in `shoal status`; otherwise absent.
+        findings: IntGaugeVec = gauges("shoal_site_findings", "site code level cause remedy");
         /// Responses that were not cached, by site and reason. A series appears with its first response.
         uncached: IntCounterVec = counters("shoal_uncached_responses_total", "site reason");
     } and {
         known: Arc<RwLock<HashMap<String, Arc<SiteCounters>>>>,
+        exported_findings: Arc<Mutex<HashSet<FindingLabels>>>,
     }
 }
 
@@ -141,6 +154,18 @@ impl SiteMetrics {
         for name in names {
             known.entry(name.to_owned()).or_insert_with(|| Arc::new(self.add_series(name)));
         }
+    }
+
+    /// Exports these findings, and removes the series of all others.
+    pub fn set_findings(&self, current: HashSet<FindingLabels>) {
+        let mut exported = self.exported_findings.lock();
+        for labels in &current {
+            self.findings.with_label_values(&labels.each_ref().map(String::as_str)).set(1);
+        }
+        for labels in exported.difference(&current) {
+            let _ = self.findings.remove_label_values(&labels.each_ref().map(String::as_str));
+        }
+        *exported = current;
     }
 
     /// The counters of a known site.
@@ -183,6 +208,8 @@ impl SiteMetrics {
                 .map(|limit| self.limited.with_label_values(&[site, limit.name()])),
             signature_refusals: self.signature_refusals.with_label_values(&[site]),
             refusals: self.refusals.with_label_values(&[site]),
+            own_redirects: self.own_redirects.with_label_values(&[site]),
+            causes: CauseCounter::default(),
             costly_names: FrequentNames::default(),
             uncached: UncachedCounters {
                 all_sites: self.uncached.clone(),
@@ -218,6 +245,7 @@ impl SiteMetrics {
             &self.origin_throttled,
             &self.signature_refusals,
             &self.refusals,
+            &self.own_redirects,
         ] {
             let _ = counters.remove_label_values(&[site]);
         }

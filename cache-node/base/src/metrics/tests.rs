@@ -60,7 +60,7 @@ fn site_series_exist_while_the_site_is_configured() {
     let by_status = 2 * StatusClass::ALL.len() + StaleReason::ALL.len();
     assert_eq!(
         each,
-        by_status + 2 * ResponseSource::ALL.len() + ClientLimit::ALL.len() + 7,
+        by_status + 2 * ResponseSource::ALL.len() + ClientLimit::ALL.len() + 8,
         "all series exist before the first request"
     );
     edge.record_response(Some("docs"), ResponseSource::Disk, 200, Duration::ZERO).add(7);
@@ -88,11 +88,12 @@ fn only_generated_client_errors_are_refusals() {
     let edge = EdgeMetrics::new(&m).unwrap().by_site(sites.clone());
     sites.set_sites(["docs"]);
     for source in ResponseSource::ALL {
-        for status in [304, 403, 429, 502] {
+        for status in [301, 304, 403, 429, 502] {
             edge.record_response(Some("docs"), source, status, Duration::ZERO).add(0);
         }
     }
     assert_eq!(sites.get("docs").unwrap().refusals.get(), 2);
+    assert_eq!(sites.get("docs").unwrap().own_redirects.get(), 1);
 }
 
 #[test]

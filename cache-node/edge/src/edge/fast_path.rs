@@ -34,6 +34,7 @@ use super::request::request_head::RequestHead;
 use super::request::request_trace::RequestTrace;
 use super::request::settled::{ArrivedRequest, SettledRequest};
 use super::response::access_log::PendingAccessEntry;
+use super::response::causes::count_cause;
 use super::response::respond::SerializedHead;
 use super::transport::head_scanner::HEADERS_MAX;
 use super::transport::proxy_protocol::ConnectionSource;
@@ -199,7 +200,8 @@ impl PlainClient {
         self.since = clock::monotonic();
         let took = self.since.saturating_duration_since(start);
         let label = Some(settled.site.label());
-        let sent = edge.metrics.record_response(label, head.source, status, took);
+        let source = count_cause(edge, &settled.site, head.status, head.source, None);
+        let sent = edge.metrics.record_response(label, source, status, took);
         sent.add(body.len() as u64);
         if let Some(log) = &mut log {
             let cache_status = head.read_cache_status();

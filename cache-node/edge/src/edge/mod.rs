@@ -70,6 +70,7 @@ use handlers::tunnel::Tunnels;
 use request::client_limiter::ClientLimiter;
 use request::signing_keys::SigningKeys;
 use response::buffer::BufferPool;
+use response::causes::RecentEvents;
 
 /// The edge's limits. Times are in milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -147,6 +148,7 @@ pub struct Edge {
     limiter: Arc<ClientLimiter>,
     tunnels: Tunnels,
     buffers: Arc<BufferPool>,
+    recent_events: RecentEvents,
     /// Creates ids for requests whose clients send none.
     ids: RequestIds,
     /// Marks targets that hyper's parser would refuse.
@@ -179,6 +181,7 @@ impl Edge {
             fetcher,
             purge_refusals: PurgeRefusals::default(),
             signing_keys: SigningKeys::default(),
+            recent_events: RecentEvents::default(),
             limiter: ClientLimiter::new(metrics.clone()),
             tunnels: Tunnels::new(metrics.tunnels.clone()),
             metrics,

@@ -35,7 +35,7 @@ use super::request::settled::{
 use super::response::access_log::PendingAccessEntry;
 use super::response::body::ClientBody;
 use super::response::respond::{self, Reply};
-use super::response::{filters, grpc};
+use super::response::{causes, filters, grpc};
 use super::transport::connection::{ClientConnection, InFlightRequest};
 use super::transport::http2;
 use super::transport::upload::ClientUpload;
@@ -93,7 +93,8 @@ fn route_and_answer(
             route_and_answer(&edge, request, &connection, finisher, true).await
         }));
     }
-    if let Some(refusal) = admit_request(edge, &settled, &signed) {
+    if let Some(mut refusal) = admit_request(edge, &settled, &signed) {
+        causes::mark_loop(edge, &settled, (request.uri(), request.headers()), &mut refusal);
         finisher.request_trace.ensure_span(edge, &request, connection.secure);
         return finisher.finish_now(edge, &request, refusal);
     }
@@ -194,11 +195,13 @@ impl ResponseFinisher {
 
     /// Counts, logs and sends a response.
     fn finish(mut self, edge: &Edge, reply: Reply) -> ServiceResult {
-        let Reply { mut response, tier, failed, stale, site, detail } = reply;
+        let Reply { mut response, tier, failed, stale, site, detail, cause } = reply;
         let status = response.status();
         let took = clock::since(self.start);
         let label = site.as_ref().map(|site| site.label());
-        let sent = edge.metrics.record_response(label, tier, status.as_u16(), took);
+        let source =
+            site.as_ref().map_or(tier, |it| causes::count_cause(edge, it, status, tier, cause));
+        let sent = edge.metrics.record_response(label, source, status.as_u16(), took);
         if failed {
             edge.metrics.errors.inc();
         }
@@ -254,6 +257,7 @@ async fn answer(
     let upgrade =
         upgrade.then(|| (hyper::upgrade::on(&mut incoming), request.connection.begin_request()));
     let sent = std::mem::take(incoming.headers_mut());
+    let uri = std::mem::take(incoming.uri_mut());
     let mut reply = dispatch(edge, request, cached, incoming.into_body(), upgrade).await;
     let status = reply.response.status();
     let headers = reply.response.headers_mut();
@@ -274,6 +278,7 @@ async fn answer(
         edge.buffers.buffer_response(request.site.buffer, &edge.fetcher.origin().tasks, reply);
     let reply = cut_downloads::guard(edge, request, reply).await;
     let mut reply = reply.filtered(Arc::clone(&request.site), request.front());
+    causes::mark_loop(edge, request, (&uri, &sent), &mut reply);
     // After the filters, since the site's `response_headers` may state a lifetime.
     let status = reply.response.status();
     if reply.stale.is_some() && request.policy.digest.is_none() {

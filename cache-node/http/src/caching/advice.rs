@@ -12,6 +12,7 @@ use super::audience::{ClientCredentials, has_site_lifetime, sets_personal_cookie
 use super::costly_names::SplittingNames;
 use super::explain;
 use super::freshness::{freshness, is_confirmed_per_use, is_immutable};
+use super::remedies;
 use super::storable::{RequestFacts, ResponseFacts, storable};
 use super::ttl_bounds::LifetimeBounds;
 use super::uncached::{UncachedReason, gives_hits};
@@ -78,28 +79,19 @@ impl CacheDecision {
     /// Describes a response that can be stored, and what keeps other visitors from getting it.
     pub fn for_cacheable(summary: String, names: &SplittingNames) -> Self {
         let mut causes = Vec::new();
-        let mut remedies = Vec::new();
+        let mut advice = Vec::new();
         for (list, source, remedy) in [
-            (
-                &names.cookies,
-                "Vary",
-                "List the cookies that do not change the page in cookies.drop, or the others in \
-                 cookies.keep. In cookies.drop, \"@analytics\" stands for the common ones.",
-            ),
-            (
-                &names.headers,
-                "Vary",
-                "If a header does not change the page, list it in request_headers.remove.",
-            ),
-            (&names.parameters, "The key", "List tracking parameters in key.ignore."),
+            (&names.cookies, "Vary", remedies::VARIED_COOKIE),
+            (&names.headers, "Vary", remedies::VARIED_HEADER),
+            (&names.parameters, "The key", remedies::TRACKING),
         ] {
             if !list.is_empty() {
                 causes.push(format!("{source} makes one copy per value of {}.", join_names(list)));
-                remedies.push(remedy);
+                advice.push(remedy);
             }
         }
         let cause = (!causes.is_empty()).then(|| causes.join(" "));
-        let remedy = (!remedies.is_empty()).then(|| remedies.join(" "));
+        let remedy = (!advice.is_empty()).then(|| advice.join(" "));
         Self { summary, reason: None, cause, remedy }
     }
 
@@ -261,8 +253,7 @@ fn describe_remedy(
 ) -> String {
     let remedy = match reason {
         _ if response.status.is_server_error() => {
-            "The origin has failed: read its log. With ttl.stale_if_error_s, an earlier copy can \
-             replace such errors."
+            return format!("The origin has failed. {}", remedies::ORIGIN_ERROR);
         }
         UncachedReason::NoLifetime
         | UncachedReason::NoCache
@@ -270,26 +261,21 @@ fn describe_remedy(
         | UncachedReason::NoStore
         | UncachedReason::Private
         | UncachedReason::Status => return recommend_lifetime(site, response),
-        UncachedReason::SetCookie => {
-            "If visitors do not need the cookie, set set_cookie = \"strip\"."
-        }
-        UncachedReason::Credentials if credentials.has_authorization() => {
-            "For private files, set access = \"origin\". For public ones, let the origin send \
-             `Cache-Control: public` with max-age."
-        }
+        UncachedReason::SetCookie => remedies::SET_COOKIE,
+        UncachedReason::Credentials if credentials.has_authorization() => remedies::AUTHORIZATION,
         UncachedReason::Credentials => {
             "The next request may get a copy that was fetched without them. If they identify \
              nobody, list them in cookies.harmless or rights.harmless_headers."
         }
-        UncachedReason::Vary => "Let the origin name a few request headers in Vary.",
-        UncachedReason::TooLarge => "Raise max_object_bytes.",
-        UncachedReason::HeadersTooLarge => "Let the origin send fewer headers.",
-        UncachedReason::Unidentified => "Let the origin send a strong ETag, without compression.",
+        UncachedReason::Vary => remedies::VARY,
+        UncachedReason::TooLarge => remedies::TOO_LARGE,
+        UncachedReason::HeadersTooLarge => remedies::HEADERS_TOO_LARGE,
+        UncachedReason::Unidentified => remedies::UNIDENTIFIED,
         UncachedReason::Spelling => "Use the plain spelling.",
         UncachedReason::Bypass => "Remove bypass from the site or its path rule.",
         UncachedReason::BypassCookie => "If it is not a login, remove it from cookies.bypass.",
         UncachedReason::BypassIf => "If the response is the same for all, remove that entry.",
-        UncachedReason::ClientDirective => "Set client_directives = \"safe\".",
+        UncachedReason::ClientDirective => remedies::CLIENT_DIRECTIVE,
         UncachedReason::NoQuorum => "Start or reconnect the super-nodes: see `shoal status`.",
         UncachedReason::Method => "Send a plain GET.",
     };

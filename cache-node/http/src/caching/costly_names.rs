@@ -69,6 +69,14 @@ impl SplittingNames {
     }
 }
 
+/// The path of a target, and its parameters without the tracking ones.
+pub fn list_page_parts(target: &str) -> Vec<&str> {
+    let is_tracking = |part: &str| {
+        part.split_once('=').and_then(|(name, _)| find_tracking_pattern(name)).is_some()
+    };
+    target.split(['?', '&']).filter(|part| !is_tracking(part)).collect()
+}
+
 /// The names behind a reason, if it has any. For [`UncachedReason::Credentials`], `request` must be
 /// the headers for the origin.
 pub fn list_costly_names(

@@ -16,6 +16,7 @@
 //! | `uncached` | names the reason why a response produces no cache hits |
 //! | `costly_names` | names the headers, cookies and parameters that cost hits |
 //! | `explain`, `advice` | explain a URL's rule, key and lifetime, and the decision about a response |
+//! | `remedies` | the advice that also applies to a whole site |
 //! | `conditional` | preconditions, validators, and updates by `304` |
 //! | `validation` | validates a stored response with a client's own request |
 //! | `version` | identifies a version of the content |
@@ -37,6 +38,7 @@ pub mod fill_note;
 pub mod freshness;
 pub mod origin_compression;
 pub mod parts;
+pub(crate) mod remedies;
 mod response_facts;
 pub mod serve;
 pub mod storable;

@@ -159,7 +159,7 @@ impl ForwardedRules {
             return observed;
         }
         // Traefik states `ws` or `wss` for WebSockets.
-        let scheme = find_last_member(headers, &PROTO).unwrap_or_default();
+        let scheme = find_stated_scheme(headers).unwrap_or_default();
         let is_one_of = |names: [&str; 2]| names.iter().any(|it| it.eq_ignore_ascii_case(scheme));
         let secure = is_one_of(["https", "wss"]) || (observed.secure && !is_one_of(["http", "ws"]));
         let named = find_last_member(headers, &HOST).filter(|host| is_own_host(host));
@@ -233,6 +233,11 @@ impl ForwardedRules {
 /// The last member of a list. The trusted proxy wrote it; earlier ones may be the client's.
 fn find_last_member<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a str> {
     str::from_utf8(hop::members(headers, name).last()?).ok()
+}
+
+/// The scheme that the nearest proxy states, whether or not the site trusts that proxy.
+pub fn find_stated_scheme(headers: &HeaderMap) -> Option<&str> {
+    find_last_member(headers, &PROTO)
 }
 
 /// Appends a member to the client's list.

@@ -1,11 +1,13 @@
 //! PURE. Explains a redirect for `shoal get -v`: where it leads, and whether visitors loop.
 //!
-//! Decided: the command judges this, not the node. Only it sees the final `Location`, also of a hit
-//! and of the node's own redirect.
+//! Decided: the command judges this, not the node, which explains neither hits nor its own redirects.
 
 use http::{HeaderMap, Uri};
 use schemars::JsonSchema;
 use serde::Serialize;
+use shoal_http::config::forwarded::find_stated_scheme;
+use shoal_http::diagnosis::causes;
+use shoal_http::diagnosis::redirects::{BareUrl, RedirectFacts, SelfRedirect};
 use shoal_http::uri::redact::redact_target;
 
 use super::GetReport;
@@ -22,27 +24,20 @@ const OWN_REDIRECT: RedirectAdvice = (
 const OWN_LOOP: RedirectAdvice = (
     "Visitors loop: the site has https.redirect, and no trusted proxy told the node that this \
      request used TLS.",
-    "List the load balancer's address in forwarded.trust, and let it send X-Forwarded-Proto.",
+    causes::UNTRUSTED_PROXY.remedy,
 );
-const STATE_SCHEME: &str = "Do not cache this redirect. Use an https:// origin, or set \
-                            forwarded.send = \"x-forwarded\" and let the origin honour \
-                            X-Forwarded-Proto. A load balancer must be in forwarded.trust. Then \
-                            purge the site.";
 const SCHEME_LOOP: RedirectAdvice = (
     "Visitors loop: the origin redirects this URL to itself, probably because Shoal reaches it \
      without TLS.",
-    STATE_SCHEME,
+    causes::ORIGIN_WANTS_TLS.remedy,
 );
 const ORIGIN_UPGRADE: RedirectAdvice = (
     "The origin redirects this URL to HTTPS. Visitors loop unless it learns when they use TLS.",
     "Request the https:// URL to check that. With https.redirect = true, Shoal sends such \
      redirects itself.",
 );
-const OTHER_LOOP: RedirectAdvice = (
-    "Visitors may loop: the origin redirects this URL to itself.",
-    "Do not cache this redirect. Check that the origin gets the host, cookies and parameters that \
-     it expects: see host_header, cookies and key.",
-);
+const OTHER_LOOP: RedirectAdvice =
+    ("Visitors may loop: the origin redirects this URL to itself.", causes::SELF_REDIRECT.remedy);
 
 /// Where a redirect leads.
 #[derive(Debug, Serialize, JsonSchema)]
@@ -77,25 +72,20 @@ fn choose_advice(
     report: &GetReport,
 ) -> Option<RedirectAdvice> {
     let from: Uri = url.parse().ok()?;
-    let used_tls = from.scheme_str() == Some("https")
-        || sent.get("x-forwarded-proto").is_some_and(|scheme| scheme == "https");
-    let mut caches = report.cache_status.iter();
-    if caches.any(|it| it.fwd.is_none() && it.detail.as_deref() == Some("redirect")) {
-        return Some(if used_tls { OWN_LOOP } else { OWN_REDIRECT });
-    }
-    let to: Uri = location.parse().ok()?;
-    let host = from.host()?;
-    let has_other_host = to.host().is_some_and(|other| !other.eq_ignore_ascii_case(host));
-    if has_other_host || to.path() != from.path() || to.query() != from.query() {
-        return None;
-    }
-    let find_port = |uri: &Uri| uri.port_u16().filter(|port| ![80, 443].contains(port));
     let origin = report.explained.as_ref().and_then(|explained| explained["origin"].as_str());
-    let has_tls_origin = origin.is_some_and(|origin| origin.starts_with("https:"));
-    match (to.scheme_str(), used_tls) {
-        (Some("https"), false) => Some(ORIGIN_UPGRADE),
-        (Some(_), _) if find_port(&to) != find_port(&from) => None,
-        (Some("https"), true) if !has_tls_origin => Some(SCHEME_LOOP),
-        _ => Some(OTHER_LOOP),
-    }
+    let mut caches = report.cache_status.iter();
+    let kind = SelfRedirect::find(RedirectFacts {
+        url: &BareUrl::new(from.authority()?.as_str(), from.path_and_query()?.as_str()),
+        location,
+        used_tls: from.scheme_str() == Some("https") || find_stated_scheme(sent) == Some("https"),
+        is_own: caches.any(|it| it.fwd.is_none() && it.detail.as_deref() == Some("redirect")),
+        has_tls_origin: origin.is_some_and(|origin| origin.starts_with("https:")),
+    })?;
+    Some(match kind {
+        SelfRedirect::OwnUpgrade => OWN_REDIRECT,
+        SelfRedirect::OwnLoop => OWN_LOOP,
+        SelfRedirect::OriginUpgrade => ORIGIN_UPGRADE,
+        SelfRedirect::SchemeLoop => SCHEME_LOOP,
+        SelfRedirect::Downgrade | SelfRedirect::SameUrl => OTHER_LOOP,
+    })
 }

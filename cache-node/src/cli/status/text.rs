@@ -197,7 +197,7 @@ mod tests {
 
     const EXPECTED: &str = "\
 cluster c, leader super-1, term 2, applied position 42
-the origin of site \"shop\" is failing: in the last minute, 3 of 6 origin requests failed; 1 of 12 responses were 5xx and 2 were stale
+the origin of site \"shop\" is failing: in the last minute, 3 of 6 origin requests failed; 1 of 12 responses were 5xx and 2 were stale. Requests to the origin fail; read the logs of the node and the origin
 node-10 is silent; check the process, and the route to the admin listener
 mode super-node since Tue, 14 Nov 2023 22:13:20 GMT: 3 voters keep the index
 

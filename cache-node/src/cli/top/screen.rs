@@ -15,7 +15,7 @@ use crate::admin::{ClusterReport, MemberReport};
 use crate::cli::output::{Column, format_table};
 use crate::text::units::format_size;
 
-/// Lines of the figures at the top.
+/// Lines of the figures at the top, with the first line of the verdict.
 const HEAD_LINES: u16 = 4;
 /// Minimum and maximum width of each of these figures.
 const FIGURE_WIDTH: (u16, u16) = (13, 18);
@@ -26,6 +26,9 @@ const CHARTS_LINES: (u16, u16) = (5, 9);
 
 /// The table of sites takes at most `1 / SITES_SHARE` of the lines.
 const SITES_SHARE: u16 = 4;
+
+/// Most lines of findings.
+const FINDING_LINES_MAX: usize = 6;
 
 /// Minimum and maximum width of the name column.
 const NAME_WIDTH: (usize, usize) = (8, 32);
@@ -76,11 +79,16 @@ pub(super) struct ScreenState {
 pub(super) fn draw(frame: &mut Frame<'_>, tracker: &RateTracker, state: &ScreenState) {
     let Some(report) = &tracker.last else { return };
     let room = frame.area().height.saturating_sub(HEAD_LINES + 1);
+    let health =
+        health_lines(report, state.error.as_deref(), frame.area().width, room / SITES_SHARE);
+    let health_height = health.len() as u16;
+    let room = room.saturating_sub(health_height - 1);
     let sites = site_lines(&report.sites, room / SITES_SHARE);
     let sites_height = sites.len() as u16;
     let (members, charts) = split_heights(room.saturating_sub(sites_height), report.members.len());
-    let [head, charts, sites_area, members, events, keys] = Layout::vertical([
-        Constraint::Length(HEAD_LINES),
+    let [verdict, head, charts, sites_area, members, events, keys] = Layout::vertical([
+        Constraint::Length(health_height),
+        Constraint::Length(HEAD_LINES - 1),
         Constraint::Length(charts),
         Constraint::Length(sites_height),
         Constraint::Length(members),
@@ -89,7 +97,8 @@ pub(super) fn draw(frame: &mut Frame<'_>, tracker: &RateTracker, state: &ScreenS
     ])
     .areas(frame.area());
     let now = tracker.history.last().cloned().unwrap_or_default();
-    draw_head(frame, head, report, &now, state.error.as_deref());
+    frame.render_widget(Paragraph::new(health), verdict);
+    draw_head(frame, head, report, &now);
     draw_charts(frame, charts, &tracker.history);
     frame.render_widget(Paragraph::new(sites), sites_area);
     frame.render_widget(members_table(report, tracker, state, members.width), members);
@@ -143,19 +152,55 @@ fn help(report: &ClusterReport, state: &ScreenState, lines: u16) -> String {
     format!("{order}   ↑↓ scroll ({}-{last} of {all})", state.skipped + 1)
 }
 
-/// The verdict on the cluster's health, coloured by its level.
-fn health_line(report: &ClusterReport) -> Line<'static> {
+/// The findings with their remedies, or the `error`, in one line and at most `spare` further ones.
+fn health_lines(
+    report: &ClusterReport,
+    error: Option<&str>,
+    width: u16,
+    spare: u16,
+) -> Vec<Line<'static>> {
     let health = &report.health;
-    let colour = match health.level {
-        HealthLevel::Ok => Color::Green,
-        HealthLevel::Info => Color::Cyan,
-        HealthLevel::Warning => Color::Yellow,
-        HealthLevel::Critical => Color::Red,
+    let texts = match error {
+        Some(error) => vec![(HealthLevel::Critical, error.to_owned())],
+        None if health.findings.is_empty() => vec![(health.level, health.summary.clone())],
+        None => health.findings.iter().map(|it| (it.level, it.to_string())).collect(),
     };
-    Line::from(format!(" {}", health.summary)).fg(colour).bold()
+    let lines_max = FINDING_LINES_MAX.min(usize::from(spare) + 1);
+    let mut lines = Vec::new();
+    for (level, text) in texts {
+        let colour = match level {
+            HealthLevel::Ok => Color::Green,
+            HealthLevel::Info => Color::Cyan,
+            HealthLevel::Warning => Color::Yellow,
+            HealthLevel::Critical => Color::Red,
+        };
+        let wrapped = wrap_words(&text, usize::from(width));
+        // Only the first finding is shown in part.
+        if !lines.is_empty() && lines.len() + wrapped.len() > lines_max {
+            break;
+        }
+        lines.extend(wrapped.into_iter().map(|line| Line::from(line).fg(colour).bold()));
+    }
+    lines.truncate(lines_max);
+    lines
 }
 
-/// The state of the tier, and the number of findings that the screen omits.
+/// Breaks a text into one or more lines, and indents all but the first.
+fn wrap_words(text: &str, width: usize) -> Vec<String> {
+    let mut lines = Vec::new();
+    let mut line = String::new();
+    for word in text.split(' ') {
+        if !line.trim().is_empty() && line.chars().count() + 1 + word.chars().count() > width {
+            lines.push(std::mem::replace(&mut line, "  ".to_owned()));
+        }
+        line.push(' ');
+        line.push_str(word);
+    }
+    lines.push(line);
+    lines
+}
+
+/// The state of the tier, and the number of findings, since the screen may omit some.
 fn tier_line(report: &ClusterReport) -> Line<'static> {
     let voters: Vec<_> = report.members.iter().filter(|member| member.seen.voter).collect();
     let voting = voters.iter().filter(|member| member.reachable).count();
@@ -168,13 +213,7 @@ fn tier_line(report: &ClusterReport) -> Line<'static> {
     })
 }
 
-fn draw_head(
-    frame: &mut Frame<'_>,
-    area: Rect,
-    report: &ClusterReport,
-    now: &TrafficRates,
-    error: Option<&str>,
-) {
+fn draw_head(frame: &mut Frame<'_>, area: Rect, report: &ClusterReport, now: &TrafficRates) {
     let totals = &report.totals;
     let recent = &report.totals.last_minute;
     let (of_requests, of_bytes) = match recent.counts.requests {
@@ -191,13 +230,8 @@ fn draw_head(
         ("from origins", format_bytes_per_second(now.origin_bytes)),
         ("cached", format_size(report.totals.cached_bytes)),
     ];
-    let [first, figures_at, last] = Layout::vertical([1, 2, 1].map(Constraint::Length)).areas(area);
+    let [figures_at, last] = Layout::vertical([2, 1].map(Constraint::Length)).areas(area);
     frame.render_widget(tier_line(report), last);
-    let line = match error {
-        Some(trouble) => Line::from(format!(" {trouble}")).red().bold(),
-        None => health_line(report),
-    };
-    frame.render_widget(line, first);
     // A narrow terminal omits the last figures.
     let count = figures.len().min(usize::from(area.width / FIGURE_WIDTH.0)).max(1);
     let width = (area.width / count as u16).min(FIGURE_WIDTH.1);
@@ -348,8 +382,10 @@ mod tests {
         assert!(shown.lines().next().unwrap().contains("is failing"), "{shown}");
         assert!(shown.contains("1 of 1 voters, leader super-1"), "{shown}");
         assert!(shown.contains("lists 2 findings"), "{shown}");
+        let figures =
+            shown.lines().skip_while(|line| !line.contains("req offload")).nth(1).unwrap();
         for figure in ["50.0 %", "100.0 %", "< 0.5 ms", "30.0", "2 KiB/s", "3 MiB"] {
-            assert!(shown.lines().nth(2).unwrap().contains(figure), "{figure}: {shown}");
+            assert!(figures.contains(figure), "{figure}: {shown}");
         }
         let row = shown.lines().find(|line| line.contains("node-2 ")).unwrap();
         assert!(row.contains("3 MiB") && row.contains("30.0") && row.contains("2 KiB"), "{row}");
@@ -364,9 +400,16 @@ mod tests {
         let mut report = sample();
         report.leader = None;
         report.health = crate::admin::health::judge_report(&report);
-        let line = health_line(&report);
+        let line = health_lines(&report, None, 80, 0).remove(0);
         assert!(line.to_string().starts_with(" no quorum: "), "{line}");
         assert_eq!(line.style.fg, Some(Color::Red));
+    }
+
+    #[test]
+    fn a_finding_is_shown_with_its_cause_and_remedy() {
+        let shown = screen(&busy(), &ScreenState::default(), (80, 24)).replace('"', "");
+        let words = shown.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(words.contains("origin fail; read the logs of the node and the origin"), "{shown}");
     }
 
     #[test]

@@ -143,6 +143,7 @@ fn check_failing_site(browser: &mut Browser, cluster: &Cluster, origin: &Origin)
     assert_eq!(site.edge(0).get("/o/100/busy?status=500&cc=no-store").unwrap().head.status, 500);
     let problem = format!("origin of site {:?} is failing", site.name());
     browser.await_text("#health", &problem, PAGE_DEADLINE);
+    browser.await_text("#health", "sends the errors; read the origin's log", PAGE_DEADLINE);
     browser.await_text("#site-rows", &format!("{}\tfailing\t1\t1\t0", site.name()), PAGE_DEADLINE);
 }
 

@@ -115,16 +115,20 @@ fn find<'a>(
     }
     // Only private content is stored by its digest.
     let cached = request.build_cache_request(&edge.secret, None);
+    // Only the general path recognises redirects that loop.
+    let is_plain = |head: &ObjectHead| {
+        !(300..400).contains(&head.status) && filters::is_same_for_all(site, head)
+    };
     let sends_body = &|head: &ObjectHead| {
         *method == Method::GET
             && wants_all(headers)
-            && filters::is_same_for_all(site, head)
+            && is_plain(head)
             && compression::choose_coding(site, headers, headers, head).is_none()
     };
     let query =
         HitQuery { site, key: cached.key, headers, client: &cached.client, now_ms, sends_body };
     let hit = edge.fetcher.hit(&query);
-    let hit = match hit.filter(|hit| filters::is_same_for_all(site, hit.manifest().head())) {
+    let hit = match hit.filter(|hit| is_plain(hit.manifest().head())) {
         Some(hit) if site.compress.is_enabled() => edge.fetcher.select_coding(site, headers, hit),
         hit => hit,
     };

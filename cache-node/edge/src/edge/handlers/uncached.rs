@@ -10,6 +10,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use data_encoding::BASE64;
+use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderName, Method, StatusCode};
 use serde_json::Value;
 use shoal_http::caching::advice::{CacheDecision, describe_sharing};
@@ -20,13 +21,16 @@ use shoal_http::caching::freshness::{ExchangeTimes, freshness};
 use shoal_http::caching::storable::{NotStorable, ResponseFacts};
 use shoal_http::caching::uncached::{UncachedReason, gives_hits};
 use shoal_http::caching::{parts, serve};
-use shoal_http::message::{chain, hop};
+use shoal_http::diagnosis::causes::{self, SiteCause};
+use shoal_http::message::chain;
+use shoal_http::message::hop::{self, HeaderLookup};
 use shoal_proto::{Freshness, ObjectKey};
 use shoal_swarm::Sealer;
 
 use crate::clock;
 use crate::edge::Edge;
 use crate::edge::request::client_request::ClientRequest;
+use crate::edge::response::causes::confirm_miss;
 use crate::edge::response::respond::Reply;
 use crate::fetch::{
     FetchError, FetchRequest, Fetched, FetchedObject, Lookup, OriginResponse, StaleReason,
@@ -50,6 +54,8 @@ pub(crate) struct ResponseNotes {
     /// The response was passed only because its request is a `HEAD`.
     is_cacheable_head: bool,
     explanation: Option<String>,
+    /// Why the response saves nothing, unless that is intended.
+    cause: Option<&'static SiteCause>,
 }
 
 impl ResponseNotes {
@@ -60,6 +66,7 @@ impl ResponseNotes {
         if let Some(explanation) = self.explanation {
             hop::set(reply.response.headers_mut(), EXPLANATION, explanation);
         }
+        reply.cause = reply.cause.or(self.cause);
         reply
     }
 }
@@ -110,12 +117,13 @@ pub(crate) fn explain_error(
 fn record_object(edge: &Edge, request: &ClientRequest, object: &FetchedObject) -> ResponseNotes {
     let head = &object.head;
     let may_be_split = || request.target.contains('?') || head.header("vary").is_some();
-    if object.tier == ResponseSource::Origin && object.lookup == Lookup::Miss && may_be_split() {
-        count_splitting_names(edge, request, &hop::from_stored(&head.headers));
-    }
+    let is_miss = object.tier == ResponseSource::Origin && object.lookup == Lookup::Miss;
+    let cause = (is_miss && may_be_split())
+        .then(|| count_splitting_names(edge, request, &hop::from_stored(&head.headers)))
+        .flatten();
     let is_trusted = edge.fetcher.trusts_copies(&request.site);
     if is_trusted && gives_hits(&head.freshness) && !wants_explanation(request) {
-        return ResponseNotes::default();
+        return ResponseNotes { cause, ..ResponseNotes::default() };
     }
     let headers = hop::from_stored(&head.headers);
     let facts =
@@ -132,7 +140,7 @@ fn record_object(edge: &Edge, request: &ClientRequest, object: &FetchedObject) -
     }
     let start =
         if is_stored { "Stored" } else { "The node's disk refuses writes. It could be stored" };
-    explain_cacheable(edge, request, facts, &head.freshness, start)
+    ResponseNotes { cause, ..explain_cacheable(edge, request, facts, &head.freshness, start) }
 }
 
 /// Judges a passed response by the read path's own rule. For a `HEAD`, a range or a `304`, that
@@ -187,7 +195,7 @@ fn record_passed(
             "Passed on. The whole object can be stored, but is validated for every request.";
         return record(reason, if is_partial { whole } else { "Not stored." });
     }
-    count_splitting_names(edge, request, &headers);
+    let cause = count_splitting_names(edge, request, &headers);
     let is_cacheable_head = request.method == Method::HEAD;
     let start = if is_cacheable_head {
         "A HEAD stores nothing. A GET would store it"
@@ -198,17 +206,33 @@ fn record_passed(
     } else {
         "Not stored this time. If the store has room, a plain GET stores it"
     };
-    ResponseNotes { is_cacheable_head, ..explain_cacheable(edge, request, facts, &fresh, start) }
+    ResponseNotes {
+        is_cacheable_head,
+        cause,
+        ..explain_cacheable(edge, request, facts, &fresh, start)
+    }
 }
 
-/// Counts the names that may have turned a request for a cacheable response into a miss.
-fn count_splitting_names(edge: &Edge, request: &ClientRequest, response: &HeaderMap) {
+/// Counts the names that may have turned a request for a cacheable response into a miss, and
+/// returns the cause if they have.
+fn count_splitting_names(
+    edge: &Edge,
+    request: &ClientRequest,
+    response: &HeaderMap,
+) -> Option<&'static SiteCause> {
     let found = SplittingNames::find(&request.site, &request.target, &request.headers, response);
     edge.metrics.count_for_site(request.site.label(), |counters| {
         for (reason, names) in found.list_by_reason() {
             counters.costly_names.count(reason, names);
         }
     });
+    let lists = [
+        (causes::TRACKING, &found.parameters),
+        (causes::VARIED_COOKIE, &found.cookies),
+        (causes::VARIED_HEADER, &found.headers),
+    ];
+    let (cause, names) = lists.into_iter().find(|(_, names)| !names.is_empty())?;
+    confirm_miss(edge, request, cause, names)
 }
 
 fn build_facts(status: StatusCode, headers: &HeaderMap, length: Option<u64>) -> ResponseFacts<'_> {
@@ -232,11 +256,17 @@ fn record_reason(
         counters.count_uncached(reason.name());
         counters.costly_names.count(reason.name(), &names);
     });
-    explain(edge, request, || {
+    // Errors have their own causes, and redirects and streams of events are ordinarily passed on.
+    let is_content = response.status.is_success() && !response.headers.is_event_stream();
+    let cause = SiteCause::from_uncached(reason, headers.contains_key(AUTHORIZATION))
+        .filter(|_| is_content)
+        .and_then(|cause| confirm_miss(edge, request, cause, &names));
+    let notes = explain(edge, request, || {
         let credentials = ClientCredentials::find(site, &request.build_fill_headers());
         CacheDecision::for_uncached(summary, reason, site, &credentials, response)
             .with_names(&names)
-    })
+    });
+    ResponseNotes { cause, ..notes }
 }
 
 fn explain_cacheable(
@@ -272,7 +302,7 @@ fn explain(
 ) -> ResponseNotes {
     let decision = wants_explanation(request).then(describe);
     let explanation = decision.and_then(|decision| seal_explanation(&edge.secret, &decision));
-    ResponseNotes { is_cacheable_head: false, explanation }
+    ResponseNotes { explanation, ..ResponseNotes::default() }
 }
 
 fn seal_explanation(secret: &[u8; 32], decision: &CacheDecision) -> Option<String> {

@@ -5,6 +5,7 @@
 //! | `refusal` | responses to requests that were not admitted |
 //! | `respond` | composes responses |
 //! | `cache_status` | says where a response came from |
+//! | `causes` | counts why responses loop, fail or save nothing |
 //! | `filters` | the ordered list of changes to every response |
 //! | `grpc` | Shoal's own errors for gRPC clients |
 //! | `multipart` | several ranges in one body |
@@ -18,6 +19,7 @@ mod access_queue;
 pub(super) mod body;
 pub(super) mod buffer;
 mod cache_status;
+pub(super) mod causes;
 pub(super) mod filters;
 pub(super) mod grpc;
 pub(super) mod multipart;

@@ -4,6 +4,7 @@ use http::header::{LOCATION, RETRY_AFTER};
 use http::{HeaderValue, StatusCode};
 use hyper::ext::ReasonPhrase;
 use shoal_http::config::client_limits::TokenRate;
+use shoal_http::diagnosis::causes::SIGNATURE;
 use shoal_http::site::Site;
 use shoal_http::upstream::denials::describe_denial;
 
@@ -22,10 +23,12 @@ impl Refusal {
             }
             Self::Signature(fault) => {
                 let (status, detail) = describe_fault(fault);
+                let mut reply = Reply::refused(status, detail);
                 if status == StatusCode::FORBIDDEN {
                     metrics.count_for_site(site.label(), |it| it.signature_refusals.inc());
+                    reply.cause = Some(SIGNATURE);
                 }
-                (Reply::refused(status, detail), None)
+                (reply, None)
             }
             Self::Denied(message) => {
                 let (kind, text) = describe_denial(site, &message);

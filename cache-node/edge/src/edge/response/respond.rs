@@ -19,6 +19,7 @@ use shoal_http::caching::downstream::reset_stale_mark;
 use shoal_http::caching::origin_compression::allows_range;
 use shoal_http::config::client_features::accepts_trailers;
 use shoal_http::config::forwarded::ClientEndpoint;
+use shoal_http::diagnosis::causes::SiteCause;
 use shoal_http::message::chain::ChainId;
 use shoal_http::message::hop::{self, HeaderLookup};
 use shoal_http::message::range::{self, RangeSelection};
@@ -29,7 +30,7 @@ use shoal_proto::ObjectHead;
 
 use super::body::ClientBody;
 use super::cache_status::cache_status;
-use super::{filters, multipart};
+use super::{causes, filters, multipart};
 use crate::clock;
 use crate::edge::request::client_request::ClientRequest;
 use crate::fetch::{FetchError, Fetched, FetchedObject, Hit, Lookup, OriginResponse};
@@ -49,6 +50,8 @@ pub(crate) struct Reply {
     pub(crate) stale: Option<StaleReason>,
     /// The reason given in a locally generated response.
     pub(crate) detail: Option<&'static str>,
+    /// Why it loops, fails or saves nothing, where its status does not show that.
+    pub(crate) cause: Option<&'static SiteCause>,
     /// The site of the request; `None` if no site serves it.
     pub(crate) site: Option<Arc<Site>>,
 }
@@ -61,7 +64,7 @@ impl Reply {
         let mut response = Response::new(body);
         *response.status_mut() = status;
         *response.headers_mut() = headers;
-        Self { response, tier, failed: false, stale: None, detail: None, site: None }
+        Self { response, tier, failed: false, stale: None, detail: None, cause: None, site: None }
     }
 
     /// Sets the site of the request, and applies its filters to the head.
@@ -167,7 +170,7 @@ impl Reply {
         if let FetchError::Origin(OriginError::Limited { retry_after_s, .. }) = error {
             reply.response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(*retry_after_s));
         }
-        reply
+        Self { cause: causes::classify_failure(error), ..reply }
     }
 
     fn local(status: StatusCode, cache_status: &str, detail: &'static str) -> Self {
