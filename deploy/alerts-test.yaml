@@ -239,6 +239,20 @@ tests:
         eval_time: 15m
         exp_samples:
           - {labels: 'shoal:request_offload:ratio5m{cluster="a"}', value: 0.25}
+  - name: own redirects are no offload, also beside refusals and on nodes that lack their counter
+    interval: 1m
+    input_series:
+      - {series: 'shoal_site_requests_total{cluster="a", pod="n", site="s", tier="edge"}', values: '0+420x20'}
+      - {series: 'shoal_site_refusals_total{cluster="a", pod="n", site="s"}', values: '0+60x20'}
+      - {series: 'shoal_site_own_redirects_total{cluster="a", pod="n", site="s"}', values: '0+300x20'}
+      - {series: 'shoal_site_origin_requests_total{cluster="a", pod="n", site="s"}', values: '0x20'}
+      - {series: 'shoal_site_requests_total{cluster="a", pod="old", site="s", tier="disk"}', values: '0+60x20'}
+      - {series: 'shoal_site_refusals_total{cluster="a", pod="old", site="s"}', values: '0x20'}
+    promql_expr_test:
+      - expr: shoal:request_offload:ratio5m
+        eval_time: 15m
+        exp_samples:
+          - {labels: 'shoal:request_offload:ratio5m{cluster="a"}', value: 0.25}
   - name: a prefetch does not make the offload negative
     interval: 1m
     input_series:

@@ -21,12 +21,14 @@ groups:
           clamp_min(1 - shoal:origin_bytes:rate5m
             / (sum by (namespace, cluster) (shoal:edge_response_bytes:rate5m{tier!="edge"}) > 0), 0)
       - record: shoal:request_offload:ratio5m
-        # Refusals, 5xx and health checks are no offload. Only the sites' counters show that, but a
-        # scrape may drop them. Within a sum, `or` adds series that may be missing.
+        # Refusals, Shoal's redirects, 5xx and health checks are no offload. Only the sites' counters
+        # show that, but a scrape may drop them. `or` adds series that may be missing, unless the
+        # series before it have the same labels.
         expr: |
           sum by (namespace, cluster) (clamp_min(
             sum by (namespace, cluster, site) (
-              rate(shoal_site_requests_total[5m]) or -rate(shoal_site_refusals_total[5m]))
+              rate(shoal_site_requests_total[5m]) or -rate(shoal_site_refusals_total[5m])
+                or label_replace(-rate(shoal_site_own_redirects_total[5m]), "tier", "redirect", "", ""))
             - (sum by (namespace, cluster, site) (rate(shoal_site_responses_total{class="5xx"}[5m])
                   or rate(shoal_site_origin_responses_total{class!="5xx"}[5m])
                   or -rate(shoal_site_origin_throttled_total[5m]))

@@ -56,7 +56,10 @@ def offloaded_requests(by, where=BY):
     missed = larger(f"sum by ({by}) ({failed} or {served} or -{throttled})",
                     f"sum by ({by}) ({series('shoal_site_origin_requests_total')})")
     requests, refusals = series("shoal_site_requests_total"), series("shoal_site_refusals_total")
-    return f"clamp_min(sum by ({by}) ({requests} or -{refusals}) - {missed}, 0)"
+    # `or` would drop series with the same labels as the refusals.
+    redirects = series("shoal_site_own_redirects_total")
+    redirects = f'label_replace(-{redirects}, "tier", "redirect", "", "")'
+    return f"clamp_min(sum by ({by}) ({requests} or -{refusals} or {redirects}) - {missed}, 0)"
 
 
 def request_offload():
@@ -116,6 +119,24 @@ def bars(title, unit, queries, help_text):
                         "displayMode": "basic"}}
 
 
+def table(title, query, columns, help_text, empty):
+    """One row for each series of an instant query that counts nodes. `columns` maps its labels to
+    their widths in pixels, or to None for the rest of the row."""
+    widths = [{"matcher": {"id": "byName", "options": label},
+               "properties": [{"id": "custom.width", "value": width}]}
+              for label, width in {"nodes": 70, **columns}.items() if width]
+    order = {label: index for index, label in enumerate(["Value", *columns])}
+    return {"type": "table", "title": title, "description": help_text, "size": (24, 6),
+            "queries": [(query, "")],
+            "fieldConfig": {"defaults": {"noValue": empty, "custom": {
+                "minWidth": 60, "cellOptions": {"type": "auto", "wrapText": True}}},
+                "overrides": widths},
+            "transformations": [{"id": "organize", "options": {
+                "excludeByName": {"Time": True}, "indexByName": order,
+                "renameByName": {"Value": "nodes"}}}],
+            "options": {"showHeader": True}}
+
+
 def variable(name, query, label):
     return {"name": name, "label": label, "type": "query", "query": query, "refresh": 2,
             "datasource": {"type": "prometheus", "uid": "${datasource}"}, "includeAll": True,
@@ -162,6 +183,8 @@ def dashboard(uid, title, by, rows):
             number, height = number + 1, tall
             source = {"type": "prometheus", "uid": "${datasource}"}
             instant = {"instant": True, "range": False} if panel["type"] != "timeseries" else {}
+            if panel["type"] == "table":
+                instant["format"] = "table"
             targets = [{"refId": chr(ord("A") + i), "datasource": source, "expr": query,
                         "legendFormat": legend or "__auto", **instant}
                        for i, (query, legend) in enumerate(panel["queries"])]

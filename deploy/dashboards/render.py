@@ -11,7 +11,7 @@ import sys
 sys.dont_write_bytecode = True
 
 from panels import (BY, CONTENT, POD, SITES, bars, by_zone, dashboard, graph, narrowed, offload,
-                    offloaded_requests, quantile, rate, request_offload, saved, stat, top)
+                    offloaded_requests, quantile, rate, request_offload, saved, stat, table, top)
 
 HERE = pathlib.Path(__file__).parent
 # Narrower than all series of a metric.
@@ -81,14 +81,22 @@ OVERVIEW = ("shoal-overview", "Shoal: overview", "", [
              f"min(shoal_certificate_not_after_timestamp_seconds{BY}) - time()",
              "Of all members and sites. Negative if a certificate has expired.",
              [(0, "orange"), (86400, "green")], low="red", width=8),
+        table("Sites that loop, fail or save nothing",
+              f"count by (namespace, cluster, site, level, code, cause, remedy) "
+              f"(shoal_site_findings{BY})",
+              {"namespace": 110, "cluster": 110, "site": 140, "level": 80, "code": 160,
+               "cause": 200, "remedy": None},
+              "The findings of `shoal status` about sites. That command and the status page also "
+              "name the cookie, header or parameter behind a cause.",
+              "No scraped node reports a finding"),
     ]),
     ("Offload", [
         stat("Offload, bytes", "percentunit", offload(),
              "Share of the delivered bytes that did not come from origins.",
              [(0.5, "orange"), (0.8, "green")], low="red", link="sites"),
         stat("Offload, requests", "percentunit", request_offload(),
-             "Share of the requests served without the origin. Revalidations, refusals and 5xx "
-             "lower it.",
+             "Share of the requests served without the origin. Revalidations, refusals, 5xx "
+             "and Shoal's own redirects lower it.",
              [(0.5, "orange"), (0.8, "green")], low="red", link="sites"),
         stat("Origin traffic saved", "bytes",
              f"sum(increase(shoal_edge_response_bytes_total{narrowed(BY, CONTENT)}[$__range])) "
@@ -116,7 +124,7 @@ OVERVIEW = ("shoal-overview", "Shoal: overview", "", [
         graph("Delivered by source", "binBps",
               [(rate("shoal_edge_response_bytes_total", "tier"), "{{tier}}")],
               "Memory and disk: this node had it. Peer: another node had it, or is fetching it. "
-              "Pass: not cached. Edge: errors and 304s, made here.", stacked=True),
+              "Pass: not cached. Edge: errors, redirects and 304s, made here.", stacked=True),
         graph("Requests by source", "reqps",
               [(rate("shoal_edge_requests_total", "tier"), "{{tier}}")],
               "By the source of the response.", stacked=True),
@@ -176,7 +184,7 @@ SITES_BOARD = ("shoal-sites", "Shoal: sites", "site", [
             f"bottomk({SITES}, {offloaded_requests('site', SITE)} "
             f"/ ({rate('shoal_site_requests_total', 'site', SITE)} > 0))", "{{site}}")],
             "Share of the requests served without the origin: the ten lowest. "
-            "Revalidations, refusals and 5xx lower it.", top=1),
+            "Revalidations, refusals, 5xx and Shoal's own redirects lower it.", top=1),
         graph("Top reasons for not caching", "reqps",
               [(top(rate("shoal_uncached_responses_total", "site, reason", SITE)),
                 "{{site}}: {{reason}}")],

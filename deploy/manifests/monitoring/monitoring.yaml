@@ -81,7 +81,8 @@ spec:
     - expr: |
         sum by (namespace, cluster) (clamp_min(
           sum by (namespace, cluster, site) (
-            rate(shoal_site_requests_total[5m]) or -rate(shoal_site_refusals_total[5m]))
+            rate(shoal_site_requests_total[5m]) or -rate(shoal_site_refusals_total[5m])
+              or label_replace(-rate(shoal_site_own_redirects_total[5m]), "tier", "redirect", "", ""))
           - (sum by (namespace, cluster, site) (rate(shoal_site_responses_total{class="5xx"}[5m])
                 or rate(shoal_site_origin_responses_total{class!="5xx"}[5m])
                 or -rate(shoal_site_origin_throttled_total[5m]))
@@ -4112,19 +4113,173 @@ data:
       },
       {
        "id": 11,
+       "type": "table",
+       "title": "Sites that loop, fail or save nothing",
+       "description": "The findings of `shoal status` about sites. That command and the status page also name the cookie, header or parameter behind a cause.",
+       "fieldConfig": {
+        "defaults": {
+         "noValue": "No scraped node reports a finding",
+         "custom": {
+          "minWidth": 60,
+          "cellOptions": {
+           "type": "auto",
+           "wrapText": true
+          }
+         }
+        },
+        "overrides": [
+         {
+          "matcher": {
+           "id": "byName",
+           "options": "nodes"
+          },
+          "properties": [
+           {
+            "id": "custom.width",
+            "value": 70
+           }
+          ]
+         },
+         {
+          "matcher": {
+           "id": "byName",
+           "options": "namespace"
+          },
+          "properties": [
+           {
+            "id": "custom.width",
+            "value": 110
+           }
+          ]
+         },
+         {
+          "matcher": {
+           "id": "byName",
+           "options": "cluster"
+          },
+          "properties": [
+           {
+            "id": "custom.width",
+            "value": 110
+           }
+          ]
+         },
+         {
+          "matcher": {
+           "id": "byName",
+           "options": "site"
+          },
+          "properties": [
+           {
+            "id": "custom.width",
+            "value": 140
+           }
+          ]
+         },
+         {
+          "matcher": {
+           "id": "byName",
+           "options": "level"
+          },
+          "properties": [
+           {
+            "id": "custom.width",
+            "value": 80
+           }
+          ]
+         },
+         {
+          "matcher": {
+           "id": "byName",
+           "options": "code"
+          },
+          "properties": [
+           {
+            "id": "custom.width",
+            "value": 160
+           }
+          ]
+         },
+         {
+          "matcher": {
+           "id": "byName",
+           "options": "cause"
+          },
+          "properties": [
+           {
+            "id": "custom.width",
+            "value": 200
+           }
+          ]
+         }
+        ]
+       },
+       "transformations": [
+        {
+         "id": "organize",
+         "options": {
+          "excludeByName": {
+           "Time": true
+          },
+          "indexByName": {
+           "Value": 0,
+           "namespace": 1,
+           "cluster": 2,
+           "site": 3,
+           "level": 4,
+           "code": 5,
+           "cause": 6,
+           "remedy": 7
+          },
+          "renameByName": {
+           "Value": "nodes"
+          }
+         }
+        }
+       ],
+       "options": {
+        "showHeader": true
+       },
+       "datasource": {
+        "type": "prometheus",
+        "uid": "${datasource}"
+       },
+       "targets": [
+        {
+         "refId": "A",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "count by (namespace, cluster, site, level, code, cause, remedy) (shoal_site_findings{namespace=~\"$namespace\", cluster=~\"$cluster\"})",
+         "legendFormat": "__auto",
+         "instant": true,
+         "range": false,
+         "format": "table"
+        }
+       ],
+       "gridPos": {
+        "x": 0,
+        "y": 13,
+        "w": 24,
+        "h": 6
+       }
+      },
+      {
+       "id": 12,
        "type": "row",
        "title": "Offload",
        "collapsed": false,
        "gridPos": {
         "x": 0,
-        "y": 13,
+        "y": 19,
         "w": 24,
         "h": 1
        },
        "panels": []
       },
       {
-       "id": 12,
+       "id": 13,
        "type": "stat",
        "title": "Offload, bytes",
        "description": "Share of the delivered bytes that did not come from origins.",
@@ -4197,16 +4352,16 @@ data:
        ],
        "gridPos": {
         "x": 0,
-        "y": 14,
+        "y": 20,
         "w": 6,
         "h": 4
        }
       },
       {
-       "id": 13,
+       "id": 14,
        "type": "stat",
        "title": "Offload, requests",
-       "description": "Share of the requests served without the origin. Revalidations, refusals and 5xx lower it.",
+       "description": "Share of the requests served without the origin. Revalidations, refusals, 5xx and Shoal's own redirects lower it.",
        "links": [
         {
          "title": "More on sites",
@@ -4268,7 +4423,7 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
-         "expr": "sum(clamp_min(sum by (namespace, cluster, site) (rate(shoal_site_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]) or -rate(shoal_site_refusals_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) - (sum by (namespace, cluster, site) (rate(shoal_site_responses_total{namespace=~\"$namespace\", cluster=~\"$cluster\", class=\"5xx\"}[$__rate_interval]) or rate(shoal_site_origin_responses_total{namespace=~\"$namespace\", cluster=~\"$cluster\", class!=\"5xx\"}[$__rate_interval]) or -rate(shoal_site_origin_throttled_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) > sum by (namespace, cluster, site) (rate(shoal_site_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) or sum by (namespace, cluster, site) (rate(shoal_site_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))), 0)) / ((sum(rate(shoal_site_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) or sum(rate(shoal_edge_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))) > 0) or clamp_min(1 - (sum(rate(shoal_edge_server_errors_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) > sum(rate(shoal_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) or sum(rate(shoal_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))) / ((sum(rate(shoal_site_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) or sum(rate(shoal_edge_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))) > 0), 0)",
+         "expr": "sum(clamp_min(sum by (namespace, cluster, site) (rate(shoal_site_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]) or -rate(shoal_site_refusals_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]) or label_replace(-rate(shoal_site_own_redirects_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]), \"tier\", \"redirect\", \"\", \"\")) - (sum by (namespace, cluster, site) (rate(shoal_site_responses_total{namespace=~\"$namespace\", cluster=~\"$cluster\", class=\"5xx\"}[$__rate_interval]) or rate(shoal_site_origin_responses_total{namespace=~\"$namespace\", cluster=~\"$cluster\", class!=\"5xx\"}[$__rate_interval]) or -rate(shoal_site_origin_throttled_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) > sum by (namespace, cluster, site) (rate(shoal_site_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) or sum by (namespace, cluster, site) (rate(shoal_site_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))), 0)) / ((sum(rate(shoal_site_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) or sum(rate(shoal_edge_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))) > 0) or clamp_min(1 - (sum(rate(shoal_edge_server_errors_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) > sum(rate(shoal_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) or sum(rate(shoal_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))) / ((sum(rate(shoal_site_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) or sum(rate(shoal_edge_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))) > 0), 0)",
          "legendFormat": "__auto",
          "instant": true,
          "range": false
@@ -4276,13 +4431,13 @@ data:
        ],
        "gridPos": {
         "x": 6,
-        "y": 14,
+        "y": 20,
         "w": 6,
         "h": 4
        }
       },
       {
-       "id": 14,
+       "id": 15,
        "type": "stat",
        "title": "Origin traffic saved",
        "description": "Bytes that origins did not have to send, in the time that the dashboard shows. Below zero: more was fetched than delivered, as by prefetches.",
@@ -4341,13 +4496,13 @@ data:
        ],
        "gridPos": {
         "x": 12,
-        "y": 14,
+        "y": 20,
         "w": 6,
         "h": 4
        }
       },
       {
-       "id": 15,
+       "id": 16,
        "type": "stat",
        "title": "Potential savings with 50 % more disk",
        "description": "Bytes of the misses that a 50 % larger store.budget would have turned into hits.",
@@ -4406,26 +4561,26 @@ data:
        ],
        "gridPos": {
         "x": 18,
-        "y": 14,
+        "y": 20,
         "w": 6,
         "h": 4
        }
       },
       {
-       "id": 16,
+       "id": 17,
        "type": "row",
        "title": "Latency and traffic",
        "collapsed": false,
        "gridPos": {
         "x": 0,
-        "y": 18,
+        "y": 24,
         "w": 24,
         "h": 1
        },
        "panels": []
       },
       {
-       "id": 17,
+       "id": 18,
        "type": "stat",
        "title": "Time to first byte, p50",
        "description": "Half of the requests get their response headers within this time.",
@@ -4498,13 +4653,13 @@ data:
        ],
        "gridPos": {
         "x": 0,
-        "y": 19,
+        "y": 25,
         "w": 6,
         "h": 4
        }
       },
       {
-       "id": 18,
+       "id": 19,
        "type": "stat",
        "title": "Time to first byte, p99",
        "description": "One request in a hundred waits longer. ShoalSlowFirstByte fires above a second.",
@@ -4577,13 +4732,13 @@ data:
        ],
        "gridPos": {
         "x": 6,
-        "y": 19,
+        "y": 25,
         "w": 6,
         "h": 4
        }
       },
       {
-       "id": 19,
+       "id": 20,
        "type": "stat",
        "title": "Requests",
        "description": "Client requests.",
@@ -4642,13 +4797,13 @@ data:
        ],
        "gridPos": {
         "x": 12,
-        "y": 19,
+        "y": 25,
         "w": 6,
         "h": 4
        }
       },
       {
-       "id": 20,
+       "id": 21,
        "type": "stat",
        "title": "Delivered",
        "description": "Body bytes to clients.",
@@ -4707,29 +4862,29 @@ data:
        ],
        "gridPos": {
         "x": 18,
-        "y": 19,
+        "y": 25,
         "w": 6,
         "h": 4
        }
       },
       {
-       "id": 21,
+       "id": 22,
        "type": "row",
        "title": "Sources",
        "collapsed": false,
        "gridPos": {
         "x": 0,
-        "y": 23,
+        "y": 29,
         "w": 24,
         "h": 1
        },
        "panels": []
       },
       {
-       "id": 22,
+       "id": 23,
        "type": "timeseries",
        "title": "Delivered by source",
-       "description": "Memory and disk: this node had it. Peer: another node had it, or is fetching it. Pass: not cached. Edge: errors and 304s, made here.",
+       "description": "Memory and disk: this node had it. Peer: another node had it, or is fetching it. Pass: not cached. Edge: errors, redirects and 304s, made here.",
        "fieldConfig": {
         "defaults": {
          "unit": "binBps",
@@ -4772,13 +4927,13 @@ data:
        ],
        "gridPos": {
         "x": 0,
-        "y": 24,
+        "y": 30,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 23,
+       "id": 24,
        "type": "timeseries",
        "title": "Requests by source",
        "description": "By the source of the response.",
@@ -4824,13 +4979,13 @@ data:
        ],
        "gridPos": {
         "x": 12,
-        "y": 24,
+        "y": 30,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 24,
+       "id": 25,
        "type": "timeseries",
        "title": "Offload over time",
        "description": "Offload falls when clients request new objects, and stays low if the stores are too small.",
@@ -4880,19 +5035,19 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
-         "expr": "sum(clamp_min(sum by (namespace, cluster, site) (rate(shoal_site_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]) or -rate(shoal_site_refusals_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) - (sum by (namespace, cluster, site) (rate(shoal_site_responses_total{namespace=~\"$namespace\", cluster=~\"$cluster\", class=\"5xx\"}[$__rate_interval]) or rate(shoal_site_origin_responses_total{namespace=~\"$namespace\", cluster=~\"$cluster\", class!=\"5xx\"}[$__rate_interval]) or -rate(shoal_site_origin_throttled_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) > sum by (namespace, cluster, site) (rate(shoal_site_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) or sum by (namespace, cluster, site) (rate(shoal_site_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))), 0)) / ((sum(rate(shoal_site_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) or sum(rate(shoal_edge_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))) > 0) or clamp_min(1 - (sum(rate(shoal_edge_server_errors_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) > sum(rate(shoal_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) or sum(rate(shoal_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))) / ((sum(rate(shoal_site_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) or sum(rate(shoal_edge_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))) > 0), 0)",
+         "expr": "sum(clamp_min(sum by (namespace, cluster, site) (rate(shoal_site_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]) or -rate(shoal_site_refusals_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]) or label_replace(-rate(shoal_site_own_redirects_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]), \"tier\", \"redirect\", \"\", \"\")) - (sum by (namespace, cluster, site) (rate(shoal_site_responses_total{namespace=~\"$namespace\", cluster=~\"$cluster\", class=\"5xx\"}[$__rate_interval]) or rate(shoal_site_origin_responses_total{namespace=~\"$namespace\", cluster=~\"$cluster\", class!=\"5xx\"}[$__rate_interval]) or -rate(shoal_site_origin_throttled_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) > sum by (namespace, cluster, site) (rate(shoal_site_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) or sum by (namespace, cluster, site) (rate(shoal_site_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))), 0)) / ((sum(rate(shoal_site_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) or sum(rate(shoal_edge_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))) > 0) or clamp_min(1 - (sum(rate(shoal_edge_server_errors_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) > sum(rate(shoal_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) or sum(rate(shoal_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))) / ((sum(rate(shoal_site_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) or sum(rate(shoal_edge_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))) > 0), 0)",
          "legendFormat": "requests"
         }
        ],
        "gridPos": {
         "x": 0,
-        "y": 32,
+        "y": 38,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 25,
+       "id": 26,
        "type": "timeseries",
        "title": "From origins and to clients",
        "description": "The space between the two lines is what Shoal saves.",
@@ -4947,26 +5102,26 @@ data:
        ],
        "gridPos": {
         "x": 12,
-        "y": 32,
+        "y": 38,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 26,
+       "id": 27,
        "type": "row",
        "title": "Latency",
        "collapsed": false,
        "gridPos": {
         "x": 0,
-        "y": 40,
+        "y": 46,
         "w": 24,
         "h": 1
        },
        "panels": []
       },
       {
-       "id": 27,
+       "id": 28,
        "type": "timeseries",
        "title": "Time to first byte",
        "description": "From a request's arrival to its response headers.",
@@ -5030,13 +5185,13 @@ data:
        ],
        "gridPos": {
         "x": 0,
-        "y": 41,
+        "y": 47,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 28,
+       "id": 29,
        "type": "timeseries",
        "title": "Time to first byte by source, p95",
        "description": "Origin and pass are the origin's time; memory, disk and peer are Shoal's own.",
@@ -5082,26 +5237,26 @@ data:
        ],
        "gridPos": {
         "x": 12,
-        "y": 41,
+        "y": 47,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 29,
+       "id": 30,
        "type": "row",
        "title": "Errors",
        "collapsed": false,
        "gridPos": {
         "x": 0,
-        "y": 49,
+        "y": 55,
         "w": 24,
         "h": 1
        },
        "panels": []
       },
       {
-       "id": 30,
+       "id": 31,
        "type": "timeseries",
        "title": "Errors and failures",
        "description": "Only errors reach clients. After most failures of origins and members, another source answers instead.",
@@ -5192,13 +5347,13 @@ data:
        ],
        "gridPos": {
         "x": 0,
-        "y": 50,
+        "y": 56,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 31,
+       "id": 32,
        "type": "timeseries",
        "title": "Refused calls",
        "description": "Requests of members and control calls that were refused.",
@@ -5253,13 +5408,13 @@ data:
        ],
        "gridPos": {
         "x": 12,
-        "y": 50,
+        "y": 56,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 32,
+       "id": 33,
        "type": "timeseries",
        "title": "Members",
        "description": "Members that the super-nodes know.",
@@ -5305,13 +5460,13 @@ data:
        ],
        "gridPos": {
         "x": 0,
-        "y": 58,
+        "y": 64,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 33,
+       "id": 34,
        "type": "timeseries",
        "title": "Versions",
        "description": "Members by version: two of them while an upgrade is under way.",
@@ -5357,7 +5512,7 @@ data:
        ],
        "gridPos": {
         "x": 12,
-        "y": 58,
+        "y": 64,
         "w": 12,
         "h": 8
        }
@@ -5560,7 +5715,7 @@ data:
        "id": 3,
        "type": "timeseries",
        "title": "Request offload by site",
-       "description": "Share of the requests served without the origin: the ten lowest. Revalidations, refusals and 5xx lower it.",
+       "description": "Share of the requests served without the origin: the ten lowest. Revalidations, refusals, 5xx and Shoal's own redirects lower it.",
        "fieldConfig": {
         "defaults": {
          "unit": "percentunit",
@@ -5598,7 +5753,7 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
-         "expr": "bottomk(10, clamp_min(sum by (site) (rate(shoal_site_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\", site=~\"$site\"}[$__rate_interval]) or -rate(shoal_site_refusals_total{namespace=~\"$namespace\", cluster=~\"$cluster\", site=~\"$site\"}[$__rate_interval])) - (sum by (site) (rate(shoal_site_responses_total{namespace=~\"$namespace\", cluster=~\"$cluster\", site=~\"$site\", class=\"5xx\"}[$__rate_interval]) or rate(shoal_site_origin_responses_total{namespace=~\"$namespace\", cluster=~\"$cluster\", site=~\"$site\", class!=\"5xx\"}[$__rate_interval]) or -rate(shoal_site_origin_throttled_total{namespace=~\"$namespace\", cluster=~\"$cluster\", site=~\"$site\"}[$__rate_interval])) > sum by (site) (rate(shoal_site_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\", site=~\"$site\"}[$__rate_interval])) or sum by (site) (rate(shoal_site_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\", site=~\"$site\"}[$__rate_interval]))), 0) / (sum by (site) (rate(shoal_site_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\", site=~\"$site\"}[$__rate_interval])) > 0))",
+         "expr": "bottomk(10, clamp_min(sum by (site) (rate(shoal_site_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\", site=~\"$site\"}[$__rate_interval]) or -rate(shoal_site_refusals_total{namespace=~\"$namespace\", cluster=~\"$cluster\", site=~\"$site\"}[$__rate_interval]) or label_replace(-rate(shoal_site_own_redirects_total{namespace=~\"$namespace\", cluster=~\"$cluster\", site=~\"$site\"}[$__rate_interval]), \"tier\", \"redirect\", \"\", \"\")) - (sum by (site) (rate(shoal_site_responses_total{namespace=~\"$namespace\", cluster=~\"$cluster\", site=~\"$site\", class=\"5xx\"}[$__rate_interval]) or rate(shoal_site_origin_responses_total{namespace=~\"$namespace\", cluster=~\"$cluster\", site=~\"$site\", class!=\"5xx\"}[$__rate_interval]) or -rate(shoal_site_origin_throttled_total{namespace=~\"$namespace\", cluster=~\"$cluster\", site=~\"$site\"}[$__rate_interval])) > sum by (site) (rate(shoal_site_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\", site=~\"$site\"}[$__rate_interval])) or sum by (site) (rate(shoal_site_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\", site=~\"$site\"}[$__rate_interval]))), 0) / (sum by (site) (rate(shoal_site_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\", site=~\"$site\"}[$__rate_interval])) > 0))",
          "legendFormat": "{{site}}"
         }
        ],
