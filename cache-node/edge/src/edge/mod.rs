@@ -71,6 +71,7 @@ use handlers::tunnel::Tunnels;
 use request::client_limiter::ClientLimiter;
 use request::signing_keys::SigningKeys;
 use response::buffer::BufferPool;
+use response::causes::RecentEvents;
 
 /// The edge's limits. Times are in milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -149,6 +150,7 @@ pub struct Edge {
     limiter: Arc<ClientLimiter>,
     tunnels: Tunnels,
     buffers: Arc<BufferPool>,
+    recent_events: RecentEvents,
     /// Creates ids for requests whose clients send none.
     ids: RequestIds,
     /// Marks targets that hyper's parser would refuse.
@@ -182,6 +184,7 @@ impl Edge {
             purge_refusals: PurgeRefusals::default(),
             purges: DetachedWork::new("purge-request", PURGE_REQUESTS_MAX),
             signing_keys: SigningKeys::default(),
+            recent_events: RecentEvents::default(),
             limiter: ClientLimiter::new(metrics.clone()),
             tunnels: Tunnels::new(metrics.tunnels.clone()),
             metrics,
