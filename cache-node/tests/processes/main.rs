@@ -94,6 +94,7 @@ mod servers;
 mod service;
 mod sharing;
 mod signed_ranges;
+mod silent_super_node;
 mod sitemaps;
 mod sites;
 #[path = "../../../ci/skip.rs"]

@@ -1,8 +1,8 @@
 //! Notices a lost tier before the session lease expires. Misses then go to the home nodes at once.
 //! If they waited for the lease, six seconds of misses would reach the origin together.
 //!
-//! The tier is *silent* once every voter has failed a call while the session's heartbeats are overdue.
-//! An election, or the failure of one super-node among several, does not meet both conditions.
+//! The tier is *silent* once every voter that is up has failed a call while the session's heartbeats are
+//! overdue. An election, or the failure of one super-node among several, does not meet both conditions.
 
 use shoal_proto::RpcError;
 use tokio::sync::watch;

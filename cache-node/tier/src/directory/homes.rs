@@ -1,7 +1,8 @@
 //! Calls a key's home super-node, with failover to the next super-nodes.
 //!
 //! A super-node that has just failed is tried last for a short time. An unreachable super-node then
-//! costs one failed connection, not one per request.
+//! costs one failed connection, not one per request. Once it is listed as down, it gets no further
+//! call, and running calls move on to the next super-node.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -14,7 +15,8 @@ use shoal_proto::{ErrorKind, NodeId, ObjectKey, RpcError};
 use tonic::{Response, Status};
 
 use super::Directory;
-use crate::membership::{Member, placement};
+use crate::home::KnownVoters;
+use crate::membership::Member;
 use crate::rpc::{Channel, with_deadline};
 use crate::{clock, ms};
 
@@ -88,10 +90,24 @@ impl Directory {
 
     /// Returns the key's home super-nodes in order, those that just failed last.
     pub(super) fn homes(&self, key: &ObjectKey) -> Vec<Member> {
-        let voters = self.voters.read().clone();
-        let ranked = placement::rank(key, voters.iter().map(|member| member.id));
-        let ranked = self.avoided.move_failed_last(ranked).into_iter();
-        ranked.filter_map(|id| voters.iter().find(|member| member.id == id).cloned()).collect()
+        let voters = self.voters.borrow();
+        let ranked = self.avoided.move_failed_last(voters.rank_homes(key)).into_iter();
+        ranked.filter_map(|id| voters.called().iter().find(|it| it.id == id).cloned()).collect()
+    }
+
+    /// Runs a call to a voter, and abandons it when the voter is listed as down.
+    async fn unless_down<T>(
+        &self,
+        voter: &Member,
+        call: impl Future<Output = Result<T, RpcError>>,
+    ) -> Result<T, RpcError> {
+        let mut voters = self.voters.subscribe();
+        let is_down = |voters: &KnownVoters| voters.skipped().iter().any(|it| it.id == voter.id);
+        tokio::select! {
+            biased;
+            result = call => result,
+            _ = voters.wait_for(is_down) => Err(RpcError::retry(format!("{} is down", voter.name))),
+        }
     }
 
     /// Queries the super-node in this process if it is the key's home. After a failure, it is tried
@@ -134,7 +150,10 @@ impl Directory {
                     break 'rounds;
                 }
                 let answer = match self.index_client(&member) {
-                    Ok(mut client) => with_deadline(left, call(&mut client, request.clone())).await,
+                    Ok(mut client) => {
+                        let attempt = with_deadline(left, call(&mut client, request.clone()));
+                        self.unless_down(&member, attempt).await
+                    }
                     Err(error) => Err(error),
                 };
                 let failed = answer.as_ref().is_err_and(should_fail_over);
@@ -143,7 +162,7 @@ impl Directory {
                     return answer;
                 }
                 self.metrics.failures.inc();
-                if self.voters.read().iter().all(|voter| self.avoided.has_failed(voter.id)) {
+                if self.voters.borrow().called().iter().all(|it| self.avoided.has_failed(it.id)) {
                     self.contact.record_all_voters_failed();
                 }
                 last = answer.err().unwrap_or(last);

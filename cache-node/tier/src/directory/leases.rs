@@ -135,10 +135,15 @@ impl Directory {
         }
     }
 
-    /// Renews every lease of the tier regularly.
+    /// Renews every lease of the tier regularly, and at once when the voters change: a home that has
+    /// returned knows no lease, and would grant a second one.
     pub(super) async fn renew_leases(self: Arc<Self>) {
+        let mut voters = self.voters.subscribe();
         loop {
-            next_tick(ms(FILL_RENEW_MS.into())).await;
+            tokio::select! {
+                () = next_tick(ms(FILL_RENEW_MS.into())) => {}
+                Ok(()) = voters.changed() => {}
+            }
             let by_home = self.group_by_home(self.held_leases.granted_by(Grantor::Tier));
             let renewed = by_home.iter().flat_map(|(home, leases)| {
                 leases.chunks(RENEW_LEASES_MAX).map(|part| self.renew_at(home, part))

@@ -5,7 +5,6 @@ use shoal_proto::ObjectKey;
 use shoal_proto::wire::v1;
 
 use super::{AcquireHints, Directory};
-use crate::membership::placement;
 
 /// Returns the holders of a fresh object from the super-node in this process. Must not wait.
 pub type LocalReplica = Box<dyn Fn(&v1::AcquireRequest) -> Option<v1::Have> + Send + Sync>;
@@ -23,7 +22,7 @@ impl Directory {
         if *hints != AcquireHints::default() {
             return None;
         }
-        let homes = placement::rank(key, self.voters.read().iter().map(|voter| voter.id));
+        let homes = self.voters.borrow().rank_homes(key);
         let is_later_home = homes.iter().skip(1).any(|id| *id == self.node_id());
         if !is_later_home || !self.has_session_lease() {
             return None;
@@ -40,14 +39,16 @@ mod tests {
 
     use super::*;
     use crate::directory::{AcquireOutcome, tierless};
-    use crate::membership::Member;
+    use crate::home::KnownVoters;
+    use crate::membership::{Member, placement};
     use crate::{clock, ms};
 
     #[tokio::test]
     async fn first_lookup_of_a_key_with_another_home_needs_no_call() {
         let directory = tierless::tests::home(None);
         let ids = [directory.node_id(), NodeId(8), NodeId(9)];
-        *directory.voters.write() = ids.map(|id| Member::node(id, format!("n{id}"))).into();
+        let voters = ids.map(|id| Member::node(id, format!("n{id}")));
+        directory.voters.send_replace(KnownVoters::new(voters));
         let have = |_: &v1::AcquireRequest| {
             Some(v1::Have { head: Some(v1::IndexHead::default()), holders: Vec::new() })
         };

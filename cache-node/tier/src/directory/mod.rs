@@ -58,7 +58,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use parking_lot::{Mutex, RwLock};
+use parking_lot::Mutex;
 use shoal_base::read_mostly::ReadMostly;
 use shoal_proto::limits::{RPC_DEADLINE_MS, WRITE_DEADLINE_MS};
 use shoal_proto::wire::v1;
@@ -86,9 +86,10 @@ pub(crate) use types::parse_acquire_reply;
 
 pub use crate::fences::table::{FenceTable, PurgePass};
 pub use crate::fences::{FenceRule, FenceVerdict, Matcher};
+use crate::home::KnownVoters;
+use crate::membership::ClusterView;
 use crate::membership::changes::ViewChanges;
 use crate::membership::tier::TierId;
-use crate::membership::{ClusterView, Member};
 use crate::metrics::DirectoryMetrics;
 pub use crate::pins::PinnedObject;
 use crate::pins::client::{self, KnownPins};
@@ -119,7 +120,7 @@ pub struct Directory {
     view: watch::Sender<ClusterView>,
     changes_known: Mutex<ViewChanges>,
     /// The voters of the view. Each request needs them, and there may be thousands of members.
-    voters: RwLock<Arc<[Member]>>,
+    voters: watch::Sender<KnownVoters>,
     fences: ReadMostly<FenceTable>,
     /// The position up to which every fence is known.
     fences_known_upto: watch::Sender<u64>,
@@ -204,7 +205,7 @@ impl Directory {
             metrics,
             view: watch::Sender::default(),
             changes_known: Mutex::default(),
-            voters: RwLock::default(),
+            voters: watch::Sender::default(),
             fences: ReadMostly::new(fences),
             fences_known_upto: watch::Sender::new(position),
             lease_until: ReadMostly::new(clock::monotonic()),

@@ -21,6 +21,7 @@ use tokio::sync::mpsc;
 use tonic::Streaming;
 
 use super::Directory;
+use crate::home::KnownVoters;
 use crate::membership::tier::TierId;
 use crate::membership::{ClusterView, Role};
 use crate::reminder::Reminder;
@@ -53,6 +54,10 @@ impl Directory {
             let mut causes = Vec::new();
             let last_session_id = self.last_session_id.load(Ordering::Relaxed);
             for (address, name) in self.super_nodes() {
+                // The previous session may have lasted for days.
+                if self.is_known_down(&address) {
+                    continue;
+                }
                 let ended = self.run_session(&address, &name, &mut backoff).await;
                 self.contact.record_overdue();
                 match ended {
@@ -102,13 +107,21 @@ impl Directory {
         let view = self.view();
         let known = view.members.iter().filter(|m| m.role == Role::Super && m.up);
         let mut all: Vec<_> = known.map(|m| (m.cluster_address.clone(), m.name.clone())).collect();
+        let live = all.len();
         for seed in &self.config.seeds {
             if !all.iter().any(|(address, _)| address == seed) {
                 all.push((seed.clone(), String::new()));
             }
         }
-        spread_order(&mut all, self.config.me.node_id);
+        spread_order(&mut all[..live], self.config.me.node_id);
+        spread_order(&mut all[live..], self.config.me.node_id);
         all
+    }
+
+    /// Whether the voter at `address` is down. Without a session lease, the view may be outdated.
+    fn is_known_down(&self, address: &str) -> bool {
+        self.has_session_lease()
+            && self.voters.borrow().skipped().iter().any(|it| it.cluster_address == address)
     }
 
     /// This node with its current role.
@@ -344,7 +357,8 @@ impl Directory {
     }
 
     pub(super) fn publish_view(&self, view: ClusterView) {
-        *self.voters.write() = view.voters().cloned().collect();
+        let voters = KnownVoters::new(view.voters().cloned());
+        self.voters.send_if_modified(|known| std::mem::replace(known, voters) != *known);
         self.view.send_if_modified(|current| {
             let differs = *current != view;
             *current = view;

@@ -8,11 +8,13 @@
 //! | `leases` | PURE: the fill leases |
 //! | `holders` | PURE: which holders to return |
 //! | `probe` | asks a filler whether it still holds its lease |
+//! | `voters` | PURE: which super-nodes are a key's homes |
 //! | `wire` | PURE: checks requests against the limits |
 
 mod holders;
 mod leases;
 mod probe;
+mod voters;
 mod wire;
 
 use std::future::Future;
@@ -26,6 +28,7 @@ pub use holders::Holding;
 pub(crate) use holders::{LiveHolder, have_all_chunks, select_holders};
 pub(crate) use leases::{KeyQuery, LeaseAnswer, LeaseClaim, LeaseRecord, LeaseTable};
 pub(crate) use probe::Probes;
+pub(crate) use voters::KnownVoters;
 pub(crate) use wire::validate_lease;
 
 use leases::{FillerStatus, NewLease};

@@ -115,9 +115,9 @@ impl Directory {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let voters = self.voters.read().clone();
+        let voters = self.voters.borrow().clone();
         let mut calls = FuturesUnordered::new();
-        for voter in voters.iter() {
+        for voter in voters.called() {
             let called = call(self.index_client(voter)?);
             calls.push(with_deadline(ms(RPC_DEADLINE_MS), async {
                 match called.await {
@@ -130,7 +130,7 @@ impl Directory {
         }
         let mut replies = Vec::new();
         let mut last_error = RpcError::retry("no super-node is known");
-        while 2 * replies.len() <= voters.len() {
+        while replies.len() < voters.majority() {
             match calls.next().await {
                 Some(Ok(reply)) => replies.push(reply),
                 Some(Err(error)) => last_error = error,

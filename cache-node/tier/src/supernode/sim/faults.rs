@@ -227,6 +227,7 @@ impl SimFaultInjector {
                 self.restore_tier(age_ms, away_ms).await
             }
             SimAccident::LongOutage => self.stop_tier_for_long().await,
+            SimAccident::SilentSuperNode { host } => self.silence_super_node(host).await,
             SimAccident::HungDisk => self.hang_leaders_disk().await,
             SimAccident::LongLinks { round_trip_ms } => self.lengthen_links(round_trip_ms).await,
             SimAccident::RestoredFollower { age_ms, other_lags } => {
@@ -249,7 +250,7 @@ impl SimFaultInjector {
         })
     }
 
-    fn all_hosts(&self) -> Vec<u64> {
+    pub(super) fn all_hosts(&self) -> Vec<u64> {
         let caches = self.world.caches();
         self.state.lock().hosts.keys().copied().chain(caches.iter().map(|cache| cache.id)).collect()
     }

@@ -12,12 +12,13 @@ use tokio::sync::oneshot;
 use super::super::raft::simulated::{now_us, sleep_ms, within_ms};
 use super::cache::{SimNode, SimObject};
 use super::clocks::DatedObject;
+use super::planted::PlantedBug;
 use super::rng::SimRng;
 use super::world::{TIMING, labels, number_of, object_key, site};
 use crate::directory::{AcquireOutcome, GrantedLease, Grantor, parse_acquire_reply};
 use crate::fences::FenceVerdict;
-use crate::home::{KeyQuery, LeaseClaim};
-use crate::membership::placement;
+use crate::home::{KeyQuery, KnownVoters, LeaseClaim};
+use crate::membership::Member;
 
 /// Attempts per request.
 const ATTEMPTS_MAX: u64 = 12;
@@ -213,8 +214,9 @@ impl SimNode {
 
     pub(super) fn homes(&self, key: u8) -> Vec<u64> {
         let view = self.memory(|soft| soft.view.clone());
-        let ranked = placement::rank(&object_key(key), view.voters().map(|member| member.id));
-        ranked.into_iter().map(|id| id.0).collect()
+        let ignores_state = self.world.is_planted(PlantedBug::DownVoterStaysHome);
+        let voters = view.voters().map(|it| Member { up: it.up || ignores_state, ..it.clone() });
+        KnownVoters::new(voters).rank_homes(&object_key(key)).into_iter().map(|id| id.0).collect()
     }
 
     /// Asks the key's home, then the next.

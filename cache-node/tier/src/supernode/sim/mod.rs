@@ -15,6 +15,7 @@
 //! | `faults` | injects a plan's faults |
 //! | `tiers` | the loss and replacement of a whole tier; a founder with an empty disk |
 //! | `hardware` | slow and hung disks, long links, and the check that the tier works meanwhile |
+//! | `silence` | a super-node that is silent for long, and the check that it delays nothing |
 //! | `restores` | disks that are restored from a snapshot |
 //! | `clocks` | wrong clocks, and the check that they extend no lifetime |
 //! | `clones` | a node that is cloned with its disk |
@@ -57,6 +58,7 @@ mod restores;
 pub(in crate::supernode) mod rng;
 mod run;
 mod serving;
+mod silence;
 mod sites;
 mod tests;
 mod tiers;

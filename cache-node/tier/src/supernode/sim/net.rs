@@ -33,6 +33,8 @@ struct NetState {
     cut: BTreeMap<(u64, u64), u32>,
     lossy: BTreeSet<u64>,
     slow: BTreeMap<u64, u64>,
+    /// The number of calls, by caller and callee.
+    calls: BTreeMap<(u64, u64), u64>,
     messages: u64,
     lost: u64,
 }
@@ -59,14 +61,19 @@ impl<S, R> StreamEnd<S, R> {
 
 impl Net {
     pub(super) fn new(rng: SimRng) -> Self {
-        let (cut, bad, slow) = Default::default();
-        Self(Arc::new(Mutex::new(NetState { rng, cut, lossy: bad, slow, messages: 0, lost: 0 })))
+        let (cut, lossy, slow, calls) = Default::default();
+        Self(Arc::new(Mutex::new(NetState { rng, cut, lossy, slow, calls, messages: 0, lost: 0 })))
     }
 
     /// The numbers of sent and of lost messages.
     pub(super) fn counts(&self) -> (u64, u64) {
         let state = self.0.lock();
         (state.messages, state.lost)
+    }
+
+    /// How often one process has called another.
+    pub(super) fn count_calls(&self, from: u64, to: u64) -> u64 {
+        self.0.lock().calls.get(&(from, to)).copied().unwrap_or(0)
     }
 
     /// Cuts or restores one direction between two processes. Cuts are counted.
@@ -136,6 +143,7 @@ impl Net {
         A: Send + 'static,
         F: Fn() -> SimDelivery<A> + Clone + Send + 'static,
     {
+        *self.0.lock().calls.entry((from, to)).or_default() += 1;
         let (sender, receiver) = oneshot::channel();
         let sender = Arc::new(Mutex::new(Some(sender)));
         let twice = doubles && self.0.lock().rng.one_in(TWICE_ONE_IN);

@@ -23,6 +23,9 @@ const ACCIDENT: u64 = 1;
 /// One in this many seeds has wrong clocks and short lifetimes, and no other faults.
 const WRONG_CLOCKS_EVERY: u64 = 24;
 const WRONG_CLOCKS: u64 = 8;
+/// One in this many seeds has a silent super-node, and no other faults.
+const SILENCE_EVERY: u64 = 24;
+const SILENCE: u64 = 10;
 /// One in this many seeds has only the faults of `witnesses`.
 const WITNESS_FAULTS_EVERY: u64 = 6;
 const WITNESS_FAULTS: u64 = 3;
@@ -98,6 +101,8 @@ pub(super) enum SimAccident {
     SlowDisks { hosts: Vec<u64>, sync_ms: u64 },
     /// The whole tier is down for several leases, and nodes restart meanwhile.
     LongOutage,
+    /// A super-node is isolated for many leases.
+    SilentSuperNode { host: u64 },
     /// The leader's disk hangs.
     HungDisk,
     /// The leader dies while the links between super-nodes have high latency.
@@ -138,6 +143,7 @@ impl SimFault {
             Self::AddNode { .. } => "new node",
             Self::Accident(SimAccident::LongOutage) => "long outage",
             Self::Accident(SimAccident::SlowDisks { .. }) => "slow disks",
+            Self::Accident(SimAccident::SilentSuperNode { .. }) => "silent super-node",
             Self::Accident(SimAccident::HungDisk) => "hung disk",
             Self::Accident(SimAccident::LongLinks { .. }) => "long links",
             Self::Accident(SimAccident::RestoredFollower { .. }) => "restored follower",
@@ -237,6 +243,11 @@ impl SimPlan {
             CLONE => {
                 let isolated_ms = if rng.one_in(3) { 0 } else { rng.between((500, 5_000)) };
                 Some((at_ms, SimFault::Clone { host: FIRST_NODE_ID, isolated_ms, for_ms: 8_000 }))
+            }
+            _ if seed % SILENCE_EVERY == SILENCE => {
+                self.supers = self.supers.max(3);
+                let host = 1 + rng.below(self.supers);
+                Some((at_ms, SimFault::Accident(SimAccident::SilentSuperNode { host })))
             }
             _ if seed % ACCIDENTS_EVERY == ACCIDENT => {
                 Some((at_ms, SimFault::Accident(self.choose_accident(&mut rng))))

@@ -11,7 +11,8 @@ use super::plan::{SimAccident, SimFault, SimPlan};
 use super::witnesses::SERVES;
 
 /// All bugs, each with the invariants that may catch it.
-pub(super) const ALL: [(PlantedBug, &[&str]); 37] = [
+pub(super) const ALL: [(PlantedBug, &[&str]); 38] = [
+    (PlantedBug::DownVoterStaysHome, &[super::silence::COSTS_NOTHING]),
     (PlantedBug::PurgeWithoutWitnesses, &[PURGE]),
     (PlantedBug::NewNodesOutvote, &[PURGE]),
     (PlantedBug::FencesNotSaved, &[PURGE]),
@@ -67,6 +68,7 @@ pub(super) const ALL: [(PlantedBug, &[&str]); 37] = [
 /// The seed that last found each bug. The test searches only if that seed is missing or no longer
 /// finds the bug, and then prints the entry for this list.
 const RECORDED_SEEDS: &[(PlantedBug, u64)] = &[
+    (PlantedBug::DownVoterStaysHome, 10),
     (PlantedBug::FencesNotSaved, 381),
     (PlantedBug::VotesOnlyAfterExpiry, 27),
     (PlantedBug::WitnessesNotSaved, 27),
@@ -116,6 +118,8 @@ const PURGE: &str = "purge is linearizable";
 /// A planted bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::supernode) enum PlantedBug {
+    /// Nodes keep calling a voter that is listed as down.
+    DownVoterStaysHome,
     /// A purge succeeds although most nodes are cut off.
     PurgeWithoutWitnesses,
     /// A purge counts only the newest list of witnesses.
@@ -222,6 +226,8 @@ impl PlantedBug {
             Self::FencesNotSaved | Self::WitnessesNotSaved | Self::VotesOnlyAfterExpiry => {
                 faults.any(|it| *it == SimFault::Accident(SimAccident::LongOutage))
             }
+            Self::DownVoterStaysHome => faults
+                .any(|it| matches!(it, SimFault::Accident(SimAccident::SilentSuperNode { .. }))),
             Self::PurgeForgetsFormer => plan.has_witness_faults() && plan.supers == 1,
             Self::ReusedNodeId => faults.any(|it| matches!(it, SimFault::Replace { .. })),
             Self::LeaveUnguarded => {
