@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::sync::Arc;
+use std::time::Duration;
 
 use shoal_proto::wire::v1;
 use shoal_proto::wire::v1::change_membership_reply::Outcome;
@@ -12,12 +13,15 @@ use tokio::sync::watch;
 use super::{CallResult, json};
 use crate::admin::{
     ControlCall, ControlError, MembersDocument, MembershipChange, MembershipChangeRequest,
-    MembershipChangeResult, TierMember,
+    MembershipChangeResult, TierMember, Trust, gather,
 };
 use crate::history::HistoryWriter;
 use crate::membership::{ClusterView, Member, Role};
 use crate::supernode::SuperNode;
 use crate::supernode::raft::{MembershipVersion, RequestedChange};
+
+/// How long a node that is to be declared lost may take to show that it runs.
+const PROBE_DEADLINE: Duration = Duration::from_secs(1);
 
 /// The state that the membership calls use.
 #[derive(Clone)]
@@ -27,6 +31,7 @@ pub(crate) struct MemberCalls {
     pub(crate) node: watch::Receiver<Option<Arc<SuperNode>>>,
     pub(crate) view: watch::Receiver<ClusterView>,
     pub(crate) history: Arc<HistoryWriter>,
+    pub(crate) trust: Trust,
 }
 
 impl MemberCalls {
@@ -80,7 +85,11 @@ impl MemberCalls {
     pub(crate) async fn declare_lost(self, call: ControlCall) -> CallResult {
         let super_node = self.node()?;
         // A call that fails here has proposed nothing, and is not recorded.
-        super_node.find_down_node(call.name()).await?;
+        let is_forced = parse_force(call.parameter("force")?)?;
+        let record = super_node.find_down_node(call.name()).await?;
+        if !is_forced && let Some(address) = self.find_running(&super_node, &record.member).await {
+            return Err(running_error(call.name(), address));
+        }
         let event = self.history.describe(call.caller(), "members lost", call.name(), "");
         let event = self.history.begin(event).await;
         let declared = super_node.declare_lost(call.name()).await;
@@ -88,8 +97,18 @@ impl MemberCalls {
         declared?;
         let caller = call.caller();
         let node = call.name();
-        tracing::info!(caller, node, "{caller:?} declared node {node:?} lost");
+        tracing::info!(caller, node, is_forced, "{caller:?} declared node {node:?} lost");
         Ok(serde_json::json!({ "lost": call.name() }))
+    }
+
+    /// Returns an address at which a node answers, although it is listed as down.
+    async fn find_running<'a>(&self, super_node: &SuperNode, node: &'a Member) -> Option<&'a str> {
+        let status = gather::fetch_status((&node.admin_address, &self.trust), PROBE_DEADLINE);
+        let (status, is_reached) = tokio::join!(status, super_node.reaches_member(node));
+        if status.is_ok_and(|status| status.node_id == node.id.to_string()) {
+            return Some(&node.admin_address);
+        }
+        is_reached.then_some(&node.cluster_address)
     }
 
     fn describe_change(&self, change: &Asked, call: &ControlCall) -> v1::HistoryEvent {
@@ -129,6 +148,24 @@ impl MemberCalls {
             }
         }
     }
+}
+
+fn parse_force(text: Option<&str>) -> Result<bool, ControlError> {
+    let text = text.unwrap_or("false");
+    text.parse()
+        .map_err(|_| ControlError::invalid(format!("force is {text:?}"), "write true or false"))
+}
+
+/// The refusal to declare a node lost that answers at `address`.
+pub(crate) fn running_error(name: &str, address: &str) -> ControlError {
+    let message = format!(
+        "{name:?} still runs: it answers at {address}, and would serve what is purged without it"
+    );
+    let remedy = "open the cluster port or stop the node; if no client reaches it, use --force \
+                  (in the API, ?force=true)";
+    let mut error = ControlError::conflict(message, remedy);
+    error.rule = Some("running".to_owned());
+    error
 }
 
 fn parse_id(text: &str) -> Result<NodeId, ControlError> {

@@ -275,6 +275,7 @@ impl CacheNode {
             node: auto.super_node(),
             view: self.directory.watch_view(),
             history: running.history.clone(),
+            trust: running.config.admin.trust.clone(),
         });
         let may_stop = MayStopCall {
             node: self.auto.as_ref().map(|auto| auto.super_node()),

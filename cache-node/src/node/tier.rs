@@ -156,7 +156,9 @@ fn enable_admin(running: &RunningMember, node: &Arc<SuperNode>, tasks: &Tasks) {
     let relay =
         Relay { view: view.clone(), trust: admin.trust.clone(), is_secure: admin.tls.is_some() };
     let history = running.history.clone();
-    let members = MemberCalls { cluster_id, node: node_watch, view, history: history.clone() };
+    let trust = admin.trust.clone();
+    let members =
+        MemberCalls { cluster_id, node: node_watch, view, history: history.clone(), trust };
     let tier = TierCalls { access: TierAccess::SuperNode(node.clone()), history };
     tasks.spawn_until_stopped("history", tier.clone().deliver_history());
     let control = routes::build_router(&may_stop, None, Some(&members), &tier);

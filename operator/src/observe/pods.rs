@@ -43,6 +43,11 @@ pub fn is_unreachable(pod: &Pod) -> bool {
         && condition(pod, "ContainersReady").is_some_and(|ready| ready.status == "True")
 }
 
+/// Whether Kubernetes currently reports that the member's container runs.
+pub fn is_known_to_run(pod: &Pod) -> bool {
+    is_running(pod) && !is_unreachable(pod)
+}
+
 /// Whether a DaemonSet has created the pod. The operator names its own pods itself.
 pub fn is_from_daemon_set(pod: &Pod) -> bool {
     pod.metadata.generate_name.is_some() || pod.annotations().contains_key(names::ZONE_LINE)

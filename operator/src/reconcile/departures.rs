@@ -4,10 +4,12 @@
 //! while most nodes are silent, so this must not wait for an administrator.
 //!
 //! Invariant: a node whose pod is ready is never declared lost. It may only be cut off from the tier,
-//! and would serve clients what was purged without it.
+//! and would serve clients what was purged without it. The super-node refuses any other node that it
+//! still reaches.
 
 use std::collections::BTreeMap;
 
+use futures::future::join_all;
 use http::Method;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt;
@@ -27,6 +29,8 @@ use crate::resources::names;
 const CORDONS_MAX: usize = 64;
 /// The maximum number of nodes that one reconciliation declares lost.
 const LOST_NODES_MAX: usize = 256;
+/// How many nodes are declared lost at once. The super-node first waits a second for each to answer.
+const LOST_AT_ONCE: usize = 16;
 /// How long a node with a pod or a volume may be away before it is declared lost, in seconds. By
 /// default, Kubernetes waits as long before it evicts the pods of an unreachable machine.
 const AWAY_S_MAX: i64 = 300;
@@ -71,7 +75,7 @@ pub(super) async fn declare_lost(
 ) -> Result {
     let Some((host, _)) = &seen.tier else { return Ok(()) };
     let machines = context.machines.list();
-    let mut declared = 0;
+    let mut lost = Vec::new();
     for name in &seen.down_nodes {
         // Kubernetes deletes the pods of a deleted machine only a minute later.
         let pod = nodes.get(name).filter(|pod| {
@@ -87,21 +91,25 @@ pub(super) async fn declare_lost(
                 pool.is_none_or(|pool| is_restore_overdue(&pool, seen.now_s))
             }
         };
-        if !is_lost {
-            continue;
+        lost.extend(is_lost.then_some(name));
+        if lost.len() == LOST_NODES_MAX {
+            break;
         }
+    }
+    let declare = async |name: &String| {
         let path = format!("/v1/nodes/{name}");
-        match seen.caller.send::<Value>(*host, &Method::DELETE, &path, &Value::Null).await {
-            Ok(_) => declared += 1,
-            Err(error) => {
-                tracing::debug!(%error, node = name, "cannot declare a node lost; will retry");
-                // A node that has returned must not delay the others.
-                if !error.is_final() {
-                    break;
-                }
-            }
+        let error =
+            seen.caller.send::<Value>(*host, &Method::DELETE, &path, &Value::Null).await.err()?;
+        tracing::debug!(%error, node = name, "cannot declare a node lost; will retry");
+        Some(error)
+    };
+    for names in lost.chunks(LOST_AT_ONCE) {
+        let mut calls = Vec::new();
+        for name in names {
+            calls.push(declare(name));
         }
-        if declared == LOST_NODES_MAX {
+        // A node that has returned or still runs must not delay the others.
+        if join_all(calls).await.iter().flatten().any(|error| !error.is_final()) {
             break;
         }
     }
@@ -111,7 +119,7 @@ pub(super) async fn declare_lost(
 /// Whether a pod has long been stopped, pending, or on an unreachable machine: PURE. Kubernetes
 /// keeps such a pod for as long as its Node object exists.
 fn is_pod_lost(pod: &Pod, now_s: i64) -> bool {
-    (!pods::is_running(pod) || pods::is_unreachable(pod))
+    !pods::is_known_to_run(pod)
         && pods::unready_since(pod).is_some_and(|since_s| now_s - since_s >= AWAY_S_MAX)
 }
 

@@ -117,6 +117,11 @@ impl SuperNode {
         })
     }
 
+    /// Whether a process with the member's name answers at its cluster address.
+    pub async fn reaches_member(&self, member: &Member) -> bool {
+        self.identify(member).await.is_some_and(|running| running.name == member.name)
+    }
+
     /// Records that a node that is down will not return, as if it had drained. Keepers then replace its
     /// pinned copies at once, and purges no longer need its confirmation.
     /// If it returns nevertheless, its session replaces this record.
