@@ -28,6 +28,7 @@ tests:
       - {series: 'shoal_index_sync_seconds_bucket{cluster="a", pod="s0", le="+Inf"}', values: '0+100x600'}
       - {series: 'shoal_selection_voters{cluster="a", pod="s0"}', values: '3x600'}
       - {series: 'shoal_selection_wanted{cluster="a", pod="s0"}', values: '3x600'}
+      - {series: 'shoal_index_purge_blockers{cluster="a", pod="s0"}', values: '0x600'}
       - {series: 'shoal_index_members{cluster="a", pod="s0", state="up"}', values: '5x600'}
       - {series: 'shoal_index_members{cluster="a", pod="s0", state="down"}', values: '0x600'}
       - {series: 'shoal_pins{cluster="a", pod="n", state="purged"}', values: '1x600'}
@@ -73,6 +74,7 @@ tests:
       - {alertname: ShoalAccessLinesLost, eval_time: 8h, exp_alerts: []}
       - {alertname: ShoalNoLeader, eval_time: 8h, exp_alerts: []}
       - {alertname: ShoalWithoutTier, eval_time: 8h, exp_alerts: []}
+      - {alertname: ShoalPurgesFail, eval_time: 8h, exp_alerts: []}
       - {alertname: ShoalLeaderChanges, eval_time: 8h, exp_alerts: []}
       - {alertname: ShoalIndexMismatch, eval_time: 8h, exp_alerts: []}
       - {alertname: ShoalIndexBehind, eval_time: 8h, exp_alerts: []}
@@ -264,6 +266,21 @@ tests:
         eval_time: 15m
         exp_samples:
           - {labels: 'shoal:request_offload:ratio5m{cluster="a"}', value: 0}
+  - name: ShoalPurgesFail, also if one super-node is out of touch, but not for a moment
+    interval: 1m
+    input_series:
+      - {series: 'shoal_index_purge_blockers{cluster="a", pod="s0"}', values: '0 2 0 0 2x5 0x5'}
+      - {series: 'shoal_index_purge_blockers{cluster="a", pod="s1"}', values: '0x15'}
+    alert_rule_test:
+      - {alertname: ShoalPurgesFail, eval_time: 1m, exp_alerts: []}
+      - alertname: ShoalPurgesFail
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {cluster: a, severity: critical}
+            exp_annotations:
+              summary: Purges fail in a
+              description: '2 nodes cannot confirm a purge; `shoal status` names them.'
+      - {alertname: ShoalPurgesFail, eval_time: 11m, exp_alerts: []}
   - name: ShoalMemberLost
     interval: 1m
     input_series:

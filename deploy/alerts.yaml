@@ -147,6 +147,13 @@ groups:
         annotations:
           summary: '{{ $labels.pod }} reaches no super-node'
           description: Unless most nodes reach none either, it revalidates what it serves with the origins.
+      - alert: ShoalPurgesFail
+        expr: max by (namespace, cluster) (shoal_index_purge_blockers) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Purges fail in {{ $labels.cluster }}
+          description: '{{ $value }} nodes cannot confirm a purge; `shoal status` names them.'
       - alert: ShoalLeaderChanges
         expr: max by (namespace, cluster) (increase(shoal_index_leader_changes_total[15m])) > 5
         labels: {severity: warning}

@@ -11,10 +11,12 @@ use serde::Serialize;
 
 /// The code of the finding that the super-nodes cannot commit anything.
 pub const NO_QUORUM: &str = "no_quorum";
-/// The code of the finding that too few nodes are up to confirm a purge.
+/// The code of the finding that too few nodes can confirm a purge, also if they run.
 pub const MOST_NODES_DOWN: &str = "most_nodes_down";
 /// Most names in a sentence; further ones are counted.
 const NAMES_MAX: usize = 4;
+const RECONNECT_REMEDY: &str =
+    "open the cluster port between all members, and check their certificates and logs";
 
 /// How urgent a finding is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
@@ -94,14 +96,25 @@ pub struct ObservedMember<'a> {
     pub name: &'a str,
     /// It is a voter of the tier.
     pub is_voter: bool,
-    /// It caches, and so must confirm purges.
-    pub is_node: bool,
     /// The tier lists it as up.
     pub is_up: bool,
     /// It drains. If it is down, it has left or was declared lost.
     pub is_draining: bool,
     /// It answers the observer.
     pub answers: bool,
+    /// It answers the observer, but it and the other members do not reach each other.
+    pub is_disconnected: bool,
+}
+
+/// Why a node confirms no purge.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PurgeObstacle {
+    /// It is down, and nothing shows that it runs.
+    Gone,
+    /// It runs, but has no session.
+    Disconnected,
+    /// It has a session, but does not confirm.
+    Stalled,
 }
 
 impl ClusterHealth {
@@ -111,7 +124,7 @@ impl ClusterHealth {
         members: &[ObservedMember<'_>],
         further: Vec<HealthFinding>,
     ) -> Self {
-        let blocked = judge_quorum(has_leader, members).or_else(|| judge_node_majority(members));
+        let blocked = judge_quorum(has_leader, members);
         let mut findings: Vec<_> =
             blocked.into_iter().chain(judge_states(members)).chain(further).collect();
         findings.sort_by_key(|finding| Reverse(finding.level));
@@ -169,13 +182,36 @@ fn judge_quorum(has_leader: bool, members: &[ObservedMember<'_>]) -> Option<Heal
     })
 }
 
-fn judge_node_majority(members: &[ObservedMember<'_>]) -> Option<HealthFinding> {
-    let up = select_names(members, |it| it.is_node && it.is_up).len();
-    let down = select_names(members, |it| it.is_node && !it.is_up && !it.is_draining).len();
-    (down > up).then(|| {
-        let message = format!("{down} of {} nodes are down, so purges fail", up + down);
+/// Describes the nodes because of which purges fail, according to a super-node; `None` if there are none.
+/// Only nodes that are gone may be declared lost: the others would serve what is purged without them.
+pub fn describe_failing_purges(blockers: &[(&str, PurgeObstacle)]) -> Option<HealthFinding> {
+    let mut causes = Vec::new();
+    let mut remedies = Vec::new();
+    for obstacle in [PurgeObstacle::Disconnected, PurgeObstacle::Stalled, PurgeObstacle::Gone] {
+        let affected = blockers.iter().filter(|(_, it)| *it == obstacle);
+        let names: Vec<_> = affected.map(|(name, _)| *name).collect();
+        let shown = format_names(&names);
+        let (state, remedy) = match obstacle {
+            PurgeObstacle::Disconnected => {
+                ("running, but disconnected", RECONNECT_REMEDY.to_owned())
+            }
+            PurgeObstacle::Stalled => {
+                ("up, but not confirming them", format!("check the disk of {shown}"))
+            }
+            PurgeObstacle::Gone => {
+                let command = format!("shoal node lost {}", names.join(" "));
+                ("down", format!("start {shown}, or run `{command}` if gone for good"))
+            }
+        };
+        if !names.is_empty() {
+            causes.push(format!("{shown} {} {state}", if names.len() == 1 { "is" } else { "are" }));
+            remedies.push(remedy);
+        }
+    }
+    (!blockers.is_empty()).then(|| {
+        let message = format!("purges fail: {}", causes.join(", and "));
         HealthFinding::new(HealthLevel::Critical, MOST_NODES_DOWN, message)
-            .with_remedy("start them, or run `shoal node lost NAME...` if they will not return")
+            .with_remedy(remedies.join("; "))
     })
 }
 
@@ -184,12 +220,17 @@ fn judge_states(members: &[ObservedMember<'_>]) -> Vec<HealthFinding> {
     let left = select_names(members, |it| !it.is_up && !it.answers && it.is_draining);
     let silent = select_names(members, |it| it.is_up && !it.answers);
     let draining = select_names(members, |it| it.is_up && it.answers && it.is_draining);
-    let joining = select_names(members, |it| !it.is_up && it.answers);
+    let disconnected = select_names(members, |it| it.is_disconnected);
+    let joining = select_names(members, |it| !it.is_up && it.answers && !it.is_disconnected);
     let warn = |state: &'static str, names: &[&str], remedy: &str| {
         let finding = HealthFinding::for_members(HealthLevel::Warning, state, names, state)?;
         Some(finding.with_remedy(remedy))
     };
+    let state = "running, but disconnected from the cluster";
+    let disconnected =
+        HealthFinding::for_members(HealthLevel::Warning, "disconnected", &disconnected, state);
     let findings = [
+        disconnected.map(|it| it.with_remedy(RECONNECT_REMEDY)),
         warn("down", &down, "check the process and its log"),
         warn("silent", &silent, "check the process, and the route to the admin listener"),
         HealthFinding::for_members(HealthLevel::Info, "draining", &draining, "draining"),

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 
 use shoal_base::health::HealthLevel::{self, Critical, Info, Warning};
 use shoal_base::health::{ClusterHealth, HealthFinding, ObservedMember, format_names};
+use shoal_base::health::{PurgeObstacle, describe_failing_purges};
 
 use super::pins::PinCounts;
 use super::sites::SiteSummary;
-use super::{ClusterReport, MemberReport};
+use super::{ClusterReport, MemberReport, MemberStatus};
 
 /// Smallest clock skew that is reported, in milliseconds.
 const SKEW_MS_MIN: u64 = 5_000;
@@ -22,6 +23,7 @@ const FINDINGS_PER_KIND_MAX: usize = 20;
 pub(crate) fn judge_report(report: &ClusterReport) -> ClusterHealth {
     let members = &report.members;
     let mut further = judge_nodes(report);
+    further.extend(judge_purges(report));
     further.extend(members.iter().filter_map(judge_disk));
     further.extend(judge_certificates(members, Critical, "certificate_refused", |it| {
         it.certificate_problems.as_slice()
@@ -41,11 +43,34 @@ fn observe_member(member: &MemberReport) -> ObservedMember<'_> {
     ObservedMember {
         name: &seen.name,
         is_voter: seen.voter,
-        is_node: seen.role == "node" || seen.auto,
         is_up: seen.state == "up",
         is_draining: seen.draining,
         answers: member.reachable,
+        is_disconnected: member.disconnected,
     }
+}
+
+/// Only super-nodes know whether purges succeed. This adds what the members' answers show.
+fn judge_purges(report: &ClusterReport) -> Option<HealthFinding> {
+    report.leader.as_ref()?;
+    let Some(blockers) = &report.purge_blockers else {
+        let is_missing =
+            |it: &MemberStatus| !it.edge_address.is_empty() && it.state != "up" && !it.draining;
+        return report.members.iter().any(|member| is_missing(&member.seen)).then(|| {
+            let message = "purges may fail: no super-node reports whether enough nodes confirm them";
+            HealthFinding::new(Warning, "purges_unknown", message).with_remedy(
+                "try a purge; super-nodes report this from release 0.5 on, at their admin listeners",
+            )
+        });
+    };
+    let find_obstacle = |name: &str| match report.members.iter().find(|it| it.seen.name == name) {
+        Some(member) if member.disconnected => PurgeObstacle::Disconnected,
+        Some(member) if member.seen.state == "up" => PurgeObstacle::Stalled,
+        Some(member) if member.reachable => PurgeObstacle::Disconnected,
+        _ => PurgeObstacle::Gone,
+    };
+    let blockers: Vec<_> = blockers.iter().map(|name| (&**name, find_obstacle(name))).collect();
+    describe_failing_purges(&blockers)
 }
 
 fn judge_nodes(report: &ClusterReport) -> Vec<HealthFinding> {
@@ -66,7 +91,7 @@ fn judge_nodes(report: &ClusterReport) -> Vec<HealthFinding> {
     });
     let cut_off = cut_off.map(|it| {
         it.with_remedy(
-            "start the members that are down, or check the cluster port and the certificates",
+            "start the members that have stopped, or check the cluster port and the certificates",
         )
     });
     let state = "at the limit of store.objects, with part of store.budget unused";
@@ -205,19 +230,32 @@ mod tests {
         assert!(health.findings[1].message.starts_with("node-10 is cut off"));
     }
 
+    /// Judges a cluster whose two nodes are listed as down. The first `running` of them answer.
+    fn judge_without_nodes(running: usize, blockers: Option<&[&str]>) -> ClusterHealth {
+        judge(|report| {
+            report.purge_blockers = blockers.map(|all| all.iter().map(|it| (*it).into()).collect());
+            for (at, node) in report.members[2..].iter_mut().enumerate() {
+                node.seen.state = "down".into();
+                node.reachable = at < running;
+                node.disconnected = at < running;
+            }
+        })
+    }
+
     #[test]
-    fn most_nodes_down_is_critical_until_they_are_declared_lost() {
-        let lose = |count: usize, is_declared: bool| {
-            judge(|report| {
-                for node in &mut report.members[2..2 + count] {
-                    node.reachable = false;
-                    node.seen.state = "down".into();
-                    node.seen.draining = is_declared;
-                }
-            })
-        };
-        assert_eq!(list_codes(&lose(1, false)), ["down"]);
-        assert_eq!(list_codes(&lose(2, false)), ["most_nodes_down", "down"]);
-        assert_eq!(list_codes(&lose(2, true)), ["left"]);
+    fn only_a_super_node_decides_whether_purges_fail() {
+        assert_eq!(list_codes(&judge_without_nodes(0, Some(&[]))), ["down"]);
+        assert_eq!(list_codes(&judge_without_nodes(0, None)), ["down", "purges_unknown"]);
+        let health = judge(|report| report.purge_blockers = Some(vec!["forgotten".into()]));
+        assert_eq!((health.level, &*health.summary), (Critical, "purges fail: forgotten is down"));
+    }
+
+    #[test]
+    fn only_nodes_that_do_not_answer_are_proposed_as_lost() {
+        let health = judge_without_nodes(1, Some(&["node-10", "node-2"]));
+        assert_eq!(list_codes(&health), ["most_nodes_down", "disconnected", "down"]);
+        let summary = "purges fail: node-2 is running, but disconnected, and node-10 is down";
+        assert_eq!(health.summary, summary);
+        assert!(health.findings[0].remedy.contains("`shoal node lost node-10`"));
     }
 }

@@ -12,6 +12,7 @@
 //! | `gather` | queries all members |
 //! | `history` | the figures of the last minutes |
 //! | `report` | PURE: the status of a cluster |
+//! | `partitions` | PURE: whose view counts if members do not reach each other |
 //! | `health` | PURE: the verdict on that status |
 //! | `sites` | PURE: the traffic and the state of each site |
 //! | `listing` | the documents of `shoal ls` |
@@ -40,6 +41,7 @@ mod history;
 pub mod listing;
 mod members;
 mod page;
+mod partitions;
 pub mod pins;
 pub mod prefetches;
 pub(crate) mod report;

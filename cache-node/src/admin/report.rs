@@ -6,6 +6,7 @@ use serde::Serialize;
 use shoal_base::health::{ClusterHealth, NO_QUORUM};
 
 use super::health::judge_report;
+use super::partitions::{find_newer, find_purge_blockers, is_disconnected};
 use super::pins::PinCounts;
 use super::sites::{SiteSummary, TrafficCounts, TrafficSummary, offload_percent, summarize_sites};
 use super::status::{
@@ -39,6 +40,9 @@ pub struct ClusterReport {
     pub mode: Option<ModeStatus>,
     /// How the leader chooses voters; null if it does not choose them, or did not answer.
     pub selection: Option<SelectionStatus>,
+    /// The nodes because of which purges fail; empty if enough nodes would confirm one. Null if no
+    /// super-node with a quorum reports this, which those before release 0.5 do not.
+    pub purge_blockers: Option<Vec<String>>,
     /// All members.
     pub members: Vec<MemberReport>,
     /// Sums over all nodes that answered.
@@ -62,6 +66,8 @@ pub struct MemberReport {
     pub score: Option<f64>,
     /// Whether it answered this request.
     pub reachable: bool,
+    /// It answered, but it and the other members do not reach each other, as with a blocked cluster port.
+    pub disconnected: bool,
     /// Mode: `pure`, `hybrid` or `super-node`.
     pub mode: Option<String>,
     /// Its figures.
@@ -139,13 +145,16 @@ impl ClusterReport {
         let selection = selection.and_then(|answer| answer.selection.clone());
         let supers = answers.iter().filter(|answer| answer.role == "super");
         let applied = supers.map(|answer| answer.applied_position).max();
+        let has_quorum = !is_lost && latest.leader.is_some();
         let report = |member: &MemberStatus| {
+            let member = find_newer(member, first, latest);
             let answer = answers.iter().find(|answer| answer.node_id == member.node_id);
             let mut rated = selection.iter().flat_map(|selection| &selection.candidates);
             let rated = rated.find(|rated| rated.node_id == member.node_id);
             let dated = answer.filter(|answer| answer.time_ms.is_some());
             MemberReport {
                 clock_skew_ms: dated.map(|answer| answer.ahead_ms.saturating_sub(median_ms)),
+                disconnected: answer.is_some_and(|it| is_disconnected(member, it, has_quorum)),
                 ..MemberReport::new(member, answer, rated.map(|rated| rated.score))
             }
         };
@@ -167,6 +176,7 @@ impl ClusterReport {
             applied_position: applied.unwrap_or(first.applied_position),
             mode: first.mode.clone(),
             selection,
+            purge_blockers: find_purge_blockers(answers),
             members,
             totals: Totals::from_figures(figures).with_sites(&sites),
             sites,
@@ -206,6 +216,7 @@ impl MemberReport {
             seen: seen.clone(),
             score,
             reachable: answer.is_some(),
+            disconnected: false,
             mode: answer.and_then(|answer| Some(answer.mode.as_ref()?.name.clone())),
             figures: answer.and_then(|answer| answer.figures.clone()).unwrap_or_default(),
             applied_position: answer.map(|answer| answer.applied_position),
@@ -223,6 +234,7 @@ impl MemberReport {
     /// Its state as one word, for tables.
     pub fn state_label(&self) -> &'static str {
         match (self.seen.state == "up", self.reachable) {
+            _ if self.disconnected => "disconnected",
             (true, true) if self.seen.draining => "draining",
             (true, true) => "up",
             (true, false) => "silent",

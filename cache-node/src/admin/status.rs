@@ -45,6 +45,10 @@ pub struct StatusDocument {
     /// report them.
     #[serde(default)]
     pub forgotten_nodes: Vec<String>,
+    /// The nodes because of which purges fail; empty if a purge would succeed. `None` from nodes, from
+    /// super-nodes without a quorum, and from releases before 0.5.
+    #[serde(default)]
+    pub purge_blockers: Option<Vec<String>>,
     /// How voters are chosen; only from a leader that chooses them.
     #[serde(default)]
     pub selection: Option<SelectionStatus>,
@@ -190,7 +194,7 @@ pub struct MemberStatus {
     pub node_id: String,
     /// `super` or `node`.
     pub role: String,
-    /// `up` or `down`, as seen by the queried member.
+    /// `up` or `down`. In the status of a cluster, this is the super-nodes' view if they have a quorum.
     pub state: String,
     /// Whether it is a voter of the tier.
     pub voter: bool,

@@ -305,6 +305,8 @@ impl RunningMember {
         let super_node = self.super_node.subscribe();
         let list_forgotten =
             move || Some(super_node.borrow().upgrade()?.list_forgotten_witnesses());
+        let super_node = self.super_node.subscribe();
+        let list_blockers = move || super_node.borrow().upgrade()?.list_purge_blockers();
         let certificate_problems = self.certificate_problems.clone();
         let security = self.config.cluster.security.clone();
         let state = AdminState {
@@ -317,6 +319,7 @@ impl RunningMember {
                     events: events::recent(),
                     log_disk: log_disk(),
                     forgotten_nodes: list_forgotten().unwrap_or_default(),
+                    purge_blockers: list_blockers(),
                     certificate_problems: certificate_problems.list(),
                     certificate_warning: security.expiry_warning(certificates::now()),
                     time_ms: Some(clock::wall_ms()),

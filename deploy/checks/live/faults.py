@@ -136,6 +136,16 @@ def lost_tier(stage):
 
 
 @contextlib.contextmanager
+def most_nodes_killed(stage):
+    lost = stage.demo.nodes[1:]
+    for member in lost:
+        member.kill()
+    yield
+    for member in lost:
+        member.again()
+
+
+@contextlib.contextmanager
 def lonely_node(stage):
     """A node starts with an empty disk, and its only way to the tier is a link that is cut."""
     host, port = stage.demo.leader().address.rsplit(":", 1)
@@ -586,6 +596,7 @@ NODES = [
     (wrong_clock, ["ShoalClockSkew"], "a node whose clock is 30 minutes ahead"),
     (lost_node, ["ShoalMemberLost", "ShoalMemberNotScraped"],
      "a node is killed and does not come back"),
+    (most_nodes_killed, ["ShoalPurgesFail"], "all nodes but one are killed"),
     (short_pin, ["ShoalPinHasTooFewCopies"], "a node is killed that keeps one of three copies"),
     (bad_line, ["ShoalBadPeer"], "a line between nodes that turns over bits"),
     (slow_line, [], "a line between nodes that carries 200 KiB/s"),

@@ -213,6 +213,15 @@ spec:
       for: 2m
       labels:
         severity: critical
+    - alert: ShoalPurgesFail
+      annotations:
+        description: '{{ $value }} nodes cannot confirm a purge; `shoal status` names
+          them.'
+        summary: Purges fail in {{ $labels.cluster }}
+      expr: max by (namespace, cluster) (shoal_index_purge_blockers) > 0
+      for: 1m
+      labels:
+        severity: critical
     - alert: ShoalLeaderChanges
       annotations:
         description: '{{ $value | humanize }} changes within 15 minutes.'

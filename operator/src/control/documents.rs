@@ -48,6 +48,8 @@ pub struct StatusResponse {
     pub members: Vec<MemberVersion>,
     /// Nodes that are down and no longer in `members`, but that purges still wait for.
     pub forgotten_nodes: Vec<String>,
+    /// The nodes because of which purges fail. Super-nodes report them from release 0.5 on.
+    pub purge_blockers: Option<Vec<String>>,
     /// The number of pins by state. Only nodes report it.
     pub pins: Option<BTreeMap<String, u64>>,
 }

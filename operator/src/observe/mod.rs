@@ -15,7 +15,9 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
 use kube::{Resource, ResourceExt};
-use shoal_base::health::{ClusterHealth, ObservedMember};
+use shoal_base::health::{
+    ClusterHealth, HealthFinding, ObservedMember, PurgeObstacle, describe_failing_purges,
+};
 
 use crate::clock::unix_s;
 use crate::context::{Context, KubeResultExt, Result};
@@ -50,8 +52,8 @@ pub struct ClusterSnapshot {
     pub tier: Option<(AdminListener, TierReport)>,
     /// The number of nodes in that report.
     pub nodes: usize,
-    /// The nodes that are up.
-    pub up_nodes: Vec<String>,
+    /// The nodes because of which purges fail.
+    pub purge_blockers: Vec<String>,
     /// The nodes that went down without a drain.
     pub down_nodes: Vec<String>,
     /// The versions of members, by name.
@@ -85,9 +87,7 @@ pub async fn cluster(context: &Context, cluster: &CacheCluster) -> Result<Cluste
     let reports = caller.get_all::<_, MembersResponse>(hosts, "/v1/members").await;
     let report = reports.into_iter().find_map(|(host, report)| Some((host, report.ok()?)));
     let all = report.iter().flat_map(|(_, report)| &report.members);
-    let nodes = all.filter(|member| member.role == "node");
-    let up_nodes = nodes.clone().filter(|it| it.state == "up").map(|it| it.name.clone()).collect();
-    let nodes = nodes.count();
+    let nodes = all.filter(|member| member.role == "node").count();
     let tier = report.map(|(host, report)| (host, tier(report)));
     let versions = match &tier {
         Some((host, _)) => caller.get::<StatusResponse>(*host, "/status").await.unwrap_or_default(),
@@ -98,6 +98,7 @@ pub async fn cluster(context: &Context, cluster: &CacheCluster) -> Result<Cluste
         .iter()
         .filter(|it| it.role == "node" && it.state == "down" && !it.draining);
     let down_nodes = down.map(|node| node.name.clone()).chain(versions.forgotten_nodes).collect();
+    let purge_blockers = versions.purge_blockers.unwrap_or_default();
     let versions = versions.members.into_iter();
     let versions = versions.filter(|member| member.state == "up" && !member.version.is_empty());
     let template = template::super_template(cluster);
@@ -121,7 +122,7 @@ pub async fn cluster(context: &Context, cluster: &CacheCluster) -> Result<Cluste
         volumes,
         tier,
         nodes,
-        up_nodes,
+        purge_blockers,
         down_nodes,
         versions,
         stop_consents,
@@ -248,10 +249,10 @@ impl ClusterSnapshot {
         }
     }
 
-    /// The verdict on the quorum and the nodes, by the rules of `shoal status`: PURE.
+    /// The verdict on the quorum, by the rules of `shoal status`: PURE.
     pub fn judge_health(&self, facts: &ObservedTier) -> ClusterHealth {
         let voter = ObservedMember { is_voter: true, ..ObservedMember::default() };
-        let mut members: Vec<_> = match &facts.tier {
+        let members: Vec<_> = match &facts.tier {
             Some(tier) => tier
                 .voters()
                 .map(|it| ObservedMember { name: &it.name, is_up: it.up, answers: it.up, ..voter })
@@ -262,13 +263,23 @@ impl ClusterSnapshot {
                 .map(|it| ObservedMember { name: &it.name, answers: it.is_running(), ..voter })
                 .collect(),
         };
-        for (names, is_up) in [(&self.up_nodes, true), (&self.down_nodes, false)] {
-            let node =
-                ObservedMember { is_node: true, is_up, answers: is_up, ..Default::default() };
-            members.extend(names.iter().map(|name| ObservedMember { name, ..node }));
-        }
         // Only a leader confirms the tier's report.
         ClusterHealth::judge(facts.tier.is_some(), &members, Vec::new())
+    }
+
+    /// Why purges fail, in the words of `shoal status`: PURE. `nodes` are the cluster's pods.
+    pub fn judge_purges(&self, nodes: &Pods) -> Option<HealthFinding> {
+        let find_obstacle = |name: &String| {
+            if !self.down_nodes.contains(name) {
+                PurgeObstacle::Stalled
+            } else if nodes.get(name).is_some_and(|pod| pods::is_known_to_run(pod)) {
+                PurgeObstacle::Disconnected
+            } else {
+                PurgeObstacle::Gone
+            }
+        };
+        let blockers = self.purge_blockers.iter().map(|name| (&**name, find_obstacle(name)));
+        describe_failing_purges(&blockers.collect::<Vec<_>>())
     }
 
     fn member(&self, cluster: &CacheCluster, member: &CacheMember) -> SuperNodeFacts {

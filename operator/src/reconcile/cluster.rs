@@ -7,7 +7,7 @@ use std::time::Duration;
 use kube::ResourceExt;
 use kube::api::ListParams;
 use kube::runtime::controller::Action;
-use shoal_base::health::{ClusterHealth, MOST_NODES_DOWN, NO_QUORUM};
+use shoal_base::health::{ClusterHealth, NO_QUORUM};
 
 use super::parts::ReconcileParts;
 use super::{
@@ -178,7 +178,8 @@ async fn reconcile_service(
     }
     let (has_all_pins, unpinned) = pinned;
     let is_settled = has_all_pins && !lacks_nodes && !nodes.keys().any(is_down);
-    Ok(ServiceState { lacks_nodes, problem: lost.or(unusable).or(unpinned), is_settled })
+    let purges = seen.judge_purges(&nodes).map(|it| ("MostNodesDown", it.to_string()));
+    Ok(ServiceState { lacks_nodes, problem: lost.or(purges).or(unusable).or(unpinned), is_settled })
 }
 
 /// The cluster's status: PURE.
@@ -196,8 +197,7 @@ fn cluster_status(
     let (voters, up) = tier.map_or((0, 0), |tier| (tier.voters().count(), tier.voters_up()));
     let loss = loss::loss(facts, &observe::wanted(cluster));
     let health = seen.judge_health(facts);
-    let nodes_down = health.find(MOST_NODES_DOWN).map(|it| ("MostNodesDown", it.to_string()));
-    let degraded = degraded(cluster, seen, plan, problem.or(nodes_down));
+    let degraded = degraded(cluster, seen, plan, problem);
     let mut conditions =
         conditions(cluster, facts, &health, plan, loss.as_ref(), degraded, lacks_nodes);
     let storage = &cluster.spec.super_nodes.storage;
@@ -399,7 +399,7 @@ mod tests {
             volumes: BTreeMap::new(),
             tier: None,
             nodes: 0,
-            up_nodes: Vec::new(),
+            purge_blockers: Vec::new(),
             down_nodes: Vec::new(),
             versions: BTreeMap::new(),
             stop_consents: BTreeMap::new(),

@@ -137,6 +137,10 @@ async fn departures_are_reported(
     locked(&fixture.tier).lost_pins = 2;
     assert!(fixture.wait_for_reason("Degraded", "PinsLost").await.starts_with("2 of the pins"));
     locked(&fixture.tier).lost_pins = 0;
+    locked(&fixture.tier).reports_blockers = true;
+    let message = fixture.wait_for_reason("Degraded", "MostNodesDown").await;
+    assert!(message.contains(&format!("{node} is running, but disconnected")), "{message}");
+    locked(&fixture.tier).reports_blockers = false;
     fixture.wait_for_reason("Degraded", "Sound").await;
     let down = std::mem::take(&mut locked(&fixture.tier).down);
     assert_eq!(Vec::from_iter(down), [node], "a node with a pod may return");

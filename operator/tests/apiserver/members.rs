@@ -60,6 +60,8 @@ pub(crate) struct FakeTier {
     /// Nodes that are down, and were not declared lost.
     pub(crate) down: BTreeSet<String>,
     pub(crate) lost_pins: u64,
+    /// Purges fail because of the nodes that are down.
+    pub(crate) reports_blockers: bool,
     pub(crate) content: pins::FakeContent,
     generation: u64,
     requests: u64,
@@ -326,6 +328,7 @@ impl FakeTier {
                 json!({
                     "members": down.collect::<Vec<_>>(), "pins": { "lost": self.lost_pins },
                     "forgotten_nodes": forgotten,
+                    "purge_blockers": self.reports_blockers.then_some(&self.down),
                 })
             }
             _ => return refusal(404, "no such call"),

@@ -11,6 +11,9 @@ metrics! {
     pub struct IndexMetrics {
         /// Members known to the index, by state (up, down). Members that stay down are removed.
         members_up = "up", members_down = "down": IntGauge = gauges("shoal_index_members", "state");
+        /// Nodes because of which purges fail: they cannot confirm one, and are too many. 0 without a
+        /// quorum.
+        purge_blockers: IntGauge = gauge("shoal_index_purge_blockers");
         /// Changes that the leader made to the set of voters, by kind (promote, replace, demote).
         selection_changes: IntCounterVec =
             counters_of("shoal_selection_changes_total", "kind", &["promote", "replace", "demote"]);
@@ -76,6 +79,7 @@ impl IndexMetrics {
             &self.sessions,
             &self.members_up,
             &self.members_down,
+            &self.purge_blockers,
             &self.heads,
             &self.void_slots,
             &self.selection_wanted,

@@ -11,6 +11,7 @@ const LEVEL_KINDS = { info: "info", warning: "warn", critical: "bad" };
 
 /** How a member stands, in a word, and the class that says how bad that is. */
 function state(member) {
+  if (member.disconnected) return ["disconnected", "bad"];
   if (member.state !== "up") return member.reachable ? ["joining", "warn"] : ["down", "bad"];
   if (!member.reachable) return ["silent", "warn"];
   return member.draining ? ["draining", "warn"] : ["up", "good"];

@@ -183,6 +183,14 @@ impl LabCluster {
         serde_json::from_str(&finished.output).ok()
     }
 
+    /// Runs a `shoal` command against that member from the clients' host, with the cluster's token.
+    pub(super) fn control(&self, name: &str, arguments: &[&str]) -> FinishedCommand {
+        let token = fs::read_to_string(self.folder.join("data/admin-token")).unwrap();
+        let mut command = shoal(arguments);
+        command.args(["--admin", &format!("{}:{ADMIN_PORT}", self.lab.address(name))]);
+        run(&mut self.lab.on(CLIENTS, command.env("SHOAL_TOKEN", token.trim())))
+    }
+
     /// The leader and its term, as that member knows them.
     pub(super) fn leader(&self, name: &str) -> Option<(String, u64)> {
         let status = self.status(name)?;

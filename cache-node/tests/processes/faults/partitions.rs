@@ -87,6 +87,38 @@ fn a_node_cut_off_from_the_tier_keeps_serving() {
 }
 
 #[test]
+fn both_sides_of_a_partition_report_running_members_as_disconnected() {
+    if !is_root() {
+        return;
+    }
+    let _turn = wide_turn();
+    let folder = tempfile::tempdir().unwrap();
+    let cluster = LabCluster::start(folder.path(), 2);
+    let leader = until("a leader", SETTLE_DEADLINE, || agreed_leader(&cluster)).0;
+    let [voter, other] = others(&leader)[..] else { panic!("no two followers") };
+    let majority = [leader.as_str(), other, "node-1"];
+    let minority = [voter, "node-0"];
+    for (from, to) in [links(&minority, &majority), links(&majority, &minority)].concat() {
+        cluster.lab.cut(&from, &to);
+    }
+    until("node-0 takes node-1 for down", SETTLE_DEADLINE, || {
+        (cluster.count_members_with("node-0", "state", &"down".into())? > 0).then_some(())
+    });
+    let finding = format!("{voter}, node-0 are running, but disconnected from the cluster");
+    for name in [leader.as_str(), "node-0"] {
+        until(&format!("{name} reports the partition"), SETTLE_DEADLINE, || {
+            let status = cluster.control(name, &["status"]).output;
+            let mut words = status.split_whitespace();
+            let is_wrong = words.any(|word| word.starts_with("down") || word == "joining");
+            (status.contains(&finding) && !is_wrong).then_some(())
+        });
+    }
+    // The super-node does not reach that node, but the command does.
+    let refused = cluster.control(&leader, &["node", "lost", "node-0"]);
+    assert!(refused.code == Some(1) && refused.errors.contains("still runs"), "{}", refused.errors);
+}
+
+#[test]
 fn nodes_cut_off_from_each_other_keep_serving() {
     if !is_root() {
         return;

@@ -49,8 +49,8 @@ pub(super) async fn run(node: Arc<SuperNode>) {
     }
 }
 
-/// Updates the metrics about members and the leader. A leader that no quorum confirms may have been
-/// replaced without noticing.
+/// Updates the metrics about members, purges and the leader. A leader that no quorum confirms may have
+/// been replaced without noticing.
 fn update_metrics(node: &SuperNode) {
     let state = node.raft.state();
     let metrics = &node.metrics;
@@ -60,6 +60,7 @@ fn update_metrics(node: &SuperNode) {
     let (up, down) = node.index.members_up_and_down();
     metrics.members_up.set(gauge(up));
     metrics.members_down.set(gauge(down));
+    metrics.purge_blockers.set(gauge(node.list_purge_blockers().map_or(0, |names| names.len())));
 }
 
 #[derive(Default)]

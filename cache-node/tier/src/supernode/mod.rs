@@ -270,6 +270,7 @@ impl SuperNode {
             reports: Default::default(),
             selected: watch::Sender::default(),
             absences: Mutex::default(),
+            stalled_witnesses: Mutex::default(),
             unfenced_writes: Mutex::default(),
             pin_purge_table: Arc::default(),
             budgets: Mutex::default(),
@@ -287,7 +288,6 @@ impl SuperNode {
         });
         node.spawn_upkeep();
         tasks.spawn_until_stopped("tier-selector", selector::run(node.clone(), wanted));
-        tasks.spawn_until_stopped("tier-budgets", budgets::run(node.clone()));
         tasks.spawn_until_stopped("tier-join", join::run(node.clone(), seeds));
         Ok(node)
     }
@@ -303,6 +303,8 @@ impl SuperNode {
         tasks.spawn_until_stopped("tier-cleanup", cleanup::run(self.clone()));
         tasks.spawn_until_stopped("tier-history", history::run(self.clone()));
         tasks.spawn_until_stopped("tier-witnesses", witness_changes::run(self.clone()));
+        tasks.spawn_until_stopped("tier-confirmations", purge::watch_confirmations(self.clone()));
+        tasks.spawn_until_stopped("tier-budgets", budgets::run(self.clone()));
         tasks.spawn_until_stopped("tier-urls", self.clone().scan_urls());
     }
 

@@ -72,6 +72,8 @@ pub struct SuperNode {
     /// How the leader selects voters, if this super-node is the leader.
     pub(super) selected: watch::Sender<Option<SelectorStatus>>,
     pub(super) absences: Mutex<Absences>,
+    /// The witnesses that have not confirmed the newest fence in time, if they are too many.
+    pub(super) stalled_witnesses: Mutex<Vec<v1::NodeInfo>>,
     pub(super) unfenced_writes: Mutex<UnfencedWrites>,
     pub(crate) pin_purge_table: Arc<tokio::sync::Mutex<PinPurgeTable>>,
     pub(super) budgets: Budgets,

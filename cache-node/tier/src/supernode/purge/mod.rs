@@ -15,14 +15,18 @@
 //! leases of its members must have expired. They do expire: either that super-node is behind the
 //! log and renews no leases, or it knows the fence and stops renewing the leases of members that do
 //! not acknowledge it.
+//!
+//! `blockers` tells the status whether a purge would succeed.
 
 mod absences;
+mod blockers;
 mod commit;
 mod deliver;
 mod witnessed;
 mod writes;
 
 pub(super) use absences::Absences;
+pub(super) use blockers::watch_confirmations;
 pub(super) use commit::purge;
 pub(super) use deliver::{confirm, take_new_fences};
 pub(super) use witnessed::wait_for_half;

@@ -38,11 +38,8 @@ pub(super) async fn confirm_fence(
     position: u64,
     until_ms: u64,
 ) -> Result<usize, RpcError> {
-    let has_fence = |confirmed: &Confirmation| confirmed.fence_position >= position;
-    let silent = wait_for_half(env, || env.list_witnesses(), has_fence, until_ms).await;
-    silent.map_err(|silent| {
-        let mut names: Vec<_> = silent.iter().map(|node| node.name.as_str()).collect();
-        names.sort_unstable();
+    wait_for_fence(env, position, until_ms).await.map_err(|silent| {
+        let names = list_names(&silent);
         let message = format!(
             "too few nodes confirmed the purge: {} may still serve the old content",
             names.join(", ")
@@ -53,6 +50,21 @@ pub(super) async fn confirm_fence(
             names.join(" ")
         ))
     })
+}
+
+/// Like [`wait_for_half`], for the fence at `position`.
+pub(super) async fn wait_for_fence(
+    env: &impl SuperNodeEnv,
+    position: u64,
+    until_ms: u64,
+) -> Result<usize, Vec<NodeInfo>> {
+    let has_fence = |confirmed: &Confirmation| confirmed.fence_position >= position;
+    wait_for_half(env, || env.list_witnesses(), has_fence, until_ms).await
+}
+
+/// The sorted names of `witnesses`, each once.
+pub(super) fn list_names(witnesses: &[NodeInfo]) -> Vec<String> {
+    BTreeSet::from_iter(witnesses.iter().map(|it| it.name.clone())).into_iter().collect()
 }
 
 /// Waits until half of each of the `lists` has left or has sent a confirmation that `suffices`.
@@ -78,20 +90,40 @@ pub(in super::super) async fn wait_for_half(
         }
         let reports = collect_confirmations(env).await;
         confirmed.extend(reports.iter().filter(|(_, it)| suffices(it)).map(|(id, _)| *id));
-        let is_silent = |it: &NodeInfo| !confirmed.contains(&it.node_id) && !has_left(index, it);
-        let is_down =
-            |it: &NodeInfo| is_silent(it) && index.find_session(NodeId(it.node_id)).is_none();
-        if env.now_ms() >= returned_ms
-            && let Some(down) = lists.iter().find_map(|list| find_silent_majority(list, is_down))
-        {
+        let has_confirmed = |it: &NodeInfo| confirmed.contains(&it.node_id);
+        let down = find_down_majorities(index, &lists, has_confirmed);
+        if env.now_ms() >= returned_ms && !down.is_empty() {
             return Err(down);
         }
-        match lists.iter().find_map(|list| find_silent_majority(list, is_silent)) {
-            None => return Ok(confirmed.len()),
-            Some(silent) if env.now_ms() >= until_ms => return Err(silent),
-            Some(_) => env.sleep(as_ms(backoff.next_pause())).await,
+        let silent = find_silent_majorities(index, &lists, has_confirmed);
+        if silent.is_empty() {
+            return Ok(confirmed.len());
         }
+        if env.now_ms() >= until_ms {
+            return Err(silent);
+        }
+        env.sleep(as_ms(backoff.next_pause())).await;
     }
+}
+
+/// The witnesses that have neither confirmed nor left, from each list in which they are the majority.
+fn find_silent_majorities(
+    index: &Index,
+    lists: &[Vec<NodeInfo>],
+    has_confirmed: impl Fn(&NodeInfo) -> bool,
+) -> Vec<NodeInfo> {
+    let is_silent = |it: &NodeInfo| !has_confirmed(it) && !has_left(index, it);
+    lists.iter().filter_map(|list| find_silent_majority(list, is_silent)).flatten().collect()
+}
+
+/// Like [`find_silent_majorities`], if every witness with a session were to confirm.
+pub(super) fn find_down_majorities(
+    index: &Index,
+    lists: &[Vec<NodeInfo>],
+    has_confirmed: impl Fn(&NodeInfo) -> bool,
+) -> Vec<NodeInfo> {
+    let is_up = |it: &NodeInfo| index.find_session(NodeId(it.node_id)).is_some();
+    find_silent_majorities(index, lists, |it| has_confirmed(it) || is_up(it))
 }
 
 async fn collect_confirmations(env: &impl SuperNodeEnv) -> Vec<(u64, Confirmation)> {
