@@ -88,10 +88,10 @@ causes! {
          that ends TLS", STATE_SCHEME;
     SELF_REDIRECT = "self_redirect", Loop, "The origin redirects URLs to themselves",
         "Check that the origin gets the host, cookies and parameters that it expects: see \
-         host_header, cookies and key. Then purge the site.";
+         host_header, cookies and key. After a change at the origin, purge the site.";
     REDIRECT_CYCLE = "redirect_cycle", Loop, "Two URLs redirect to each other",
         "Compare both with `shoal get -v`, and check host_header and the origin's own address. \
-         Then purge the site.";
+         After a change at the origin, purge the site.";
 
     ORIGIN_UNREACHABLE = "origin_unreachable", Errors, "Nodes cannot connect to the origin",
         "Check that it runs, and its address and certificate. The node's log has the error.";
