@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use std::fmt::Display;
 use std::path::Path;
 
+use shoal_definition::toml_keys::{ListTable, display_key};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
@@ -19,15 +20,10 @@ use crate::text::suggest::nearest;
 const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// A misplaced value of at least this many characters is not shown.
 const BRIEF_CHARS_MAX: usize = 16;
-/// Longest name of a key that is shown.
-const KEY_CHARS_MAX: usize = 31;
 /// The name of the tables that describe sites.
 pub(super) const SITE: &str = "site";
 /// The name of the tables that describe tokens of control calls.
 pub(crate) const TOKENS: &str = "admin.tokens";
-
-/// A `[[site]]` or `[[admin.tokens]]` table as written in the file.
-pub(super) type ListTable<'a> = Spanned<DeValue<'a>>;
 
 /// A parsed file, with its lists of tables and its errors.
 #[derive(Default)]
@@ -135,14 +131,6 @@ fn hint(prefix: &str, name: &str) -> String {
     }
 }
 
-/// A key's name for messages. One that is longer than any real key may be a secret, and is hidden.
-pub(crate) fn display_key(name: &str) -> Cow<'_, str> {
-    match name.chars().count() {
-        0..=KEY_CHARS_MAX => name.into(),
-        count => format!("(a key of {count} characters)").into(),
-    }
-}
-
 /// A misplaced value for messages. A long one may be a secret, and is hidden.
 fn display_misplaced(value: &DeValue<'_>) -> String {
     let text = to_setting_value(value).to_string();
@@ -170,35 +158,4 @@ pub(super) fn to_setting_value(value: &DeValue<'_>) -> SettingValue {
         DeValue::Datetime(date) => SettingValue::Text(date.to_string()),
         DeValue::Table(_) => SettingValue::Table,
     }
-}
-
-/// Removes the key whose entry covers position `at`. Returns the path to the innermost key at that
-/// position, and its value.
-pub(super) fn take_key_at<'a>(
-    table: &mut ListTable<'a>,
-    at: usize,
-) -> Option<(Vec<String>, ListTable<'a>)> {
-    let covers = |start: usize, end: usize| (start..end.max(start + 1)).contains(&at);
-    let mut path = Vec::new();
-    let mut value = &*table;
-    loop {
-        let inner = match value.get_ref() {
-            DeValue::Table(entries) => {
-                let mut entries = entries.iter();
-                let found = entries.find(|(key, value)| covers(key.span().start, value.span().end));
-                path.extend(found.map(|(key, _)| key.get_ref().to_string()));
-                found.map(|(_, value)| value)
-            }
-            DeValue::Array(items) => {
-                items.iter().find(|item| covers(item.span().start, item.span().end))
-            }
-            _ => None,
-        };
-        let Some(inner) = inner else { break };
-        value = inner;
-    }
-    let value = value.clone();
-    let DeValue::Table(entries) = table.get_mut() else { return None };
-    entries.remove(path.first()?.as_str());
-    Some((path, value))
 }

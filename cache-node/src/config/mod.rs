@@ -4,9 +4,7 @@
 //! [`keys`] is the table of all keys, [`Settings`] holds the raw values, and [`Config`] the
 //! validated ones, which need no further checks. This module does not know what is built from it.
 
-pub mod assignment;
 mod build;
-pub mod definition;
 mod edge_tls;
 mod egress;
 mod file;
@@ -14,14 +12,11 @@ mod identity;
 pub mod keys;
 pub(crate) mod machine;
 pub(crate) mod memory;
-pub mod preset_differences;
-pub mod presets;
 mod problem;
 mod settings;
 mod sites;
 mod tokens;
 mod values;
-pub(crate) mod wording;
 pub(crate) mod zone;
 
 use std::net::SocketAddr;
@@ -36,9 +31,11 @@ use shoal_http::config::void_patterns::find_void_patterns;
 use shoal_http::site::{SiteConfig, list_site_warnings};
 use shoal_proto::ClusterId;
 
-pub(crate) use file::{TOKENS, display_key};
+pub(crate) use file::TOKENS;
 pub use problem::{ConfigErrors, SettingSource};
 pub use settings::{Setting, SettingValue, Settings};
+pub use shoal_definition::{assignment, definition, preset_differences, presets};
+pub(crate) use shoal_definition::{toml_keys::display_key, wording};
 pub(crate) use values::{NAME_EXPECTED as MEMBER_NAME_EXPECTED, is_member_name};
 
 use crate::admin::Trust;

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use shoal_http::config::errors::SiteError;
+use shoal_definition::fault::without_password;
 
 /// Most errors that are printed.
 const PROBLEMS_SHOWN_MAX: usize = 50;
@@ -63,16 +63,6 @@ fn quote_value(value: &str) -> String {
     format!("{cut:?}…")
 }
 
-/// Masks the user name and password in a URL.
-pub(super) fn without_password(value: &str) -> String {
-    let Some((scheme, rest)) = value.split_once("://") else { return value.to_owned() };
-    let host = rest.split(['/', '?', '#']).next().unwrap_or_default();
-    match host.rfind('@') {
-        Some(at) => format!("{scheme}://(not shown){}", &rest[at..]),
-        None => value.to_owned(),
-    }
-}
-
 /// Every fault of a configuration.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct ConfigErrors(pub Vec<String>);
@@ -90,28 +80,5 @@ impl fmt::Display for ConfigErrors {
             writeln!(f, "  and {more} more")?;
         }
         Ok(())
-    }
-}
-
-/// An error in a site's definition.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SiteFault {
-    /// The key.
-    pub field: String,
-    /// Its value, or the part of it that is wrong.
-    pub value: String,
-    /// What to write instead.
-    pub remedy: String,
-}
-
-impl SiteFault {
-    pub(super) fn new(field: &str, value: impl ToString, remedy: impl Into<String>) -> Self {
-        Self { field: field.to_owned(), value: value.to_string(), remedy: remedy.into() }
-    }
-}
-
-impl From<SiteError> for SiteFault {
-    fn from(error: SiteError) -> Self {
-        Self::new(error.field, without_password(&error.value), error.remedy)
     }
 }

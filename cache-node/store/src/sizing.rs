@@ -5,10 +5,10 @@
 //! programs use. Stores on the same file system share the free space equally. Everything that
 //! earlier versions stored with their fixed defaults still fits, if the memory allows it.
 
+pub use shoal_eviction::BUDGET_BYTES_MIN;
+
 use super::{OBJECT_BYTES, OBJECTS_MAX, StoreConfig};
 
-/// Smallest budget in bytes; enough for a few of the largest chunks.
-pub const BUDGET_BYTES_MIN: u64 = 16 * 1024 * 1024;
 /// The default budget of earlier versions, also used if the size of the disk is unknown.
 const FORMER_BUDGET_BYTES: u64 = 10 * 1024 * 1024 * 1024;
 /// The default number of objects in earlier versions.

@@ -16,7 +16,7 @@ const TYPES: [(&str, &str); 9] = [
 
 /// What was expected instead of a value, as "expected a whole number"; `None` if the message is about
 /// something else. The value itself is left out: it may be a secret.
-pub(crate) fn expected(message: &str) -> Option<String> {
+pub fn expected(message: &str) -> Option<String> {
     if message.starts_with("wanted string or table") {
         return Some("expected one of the allowed values, in quotes".to_owned());
     }

@@ -9,8 +9,8 @@ use shoal_http::config::presets::{MERGED_TABLES, SitePreset, default_hosts};
 use toml::Spanned;
 use toml::de::{DeArray, DeTable, DeValue};
 
-use super::file::ListTable;
-use super::problem::SiteFault;
+use super::fault::SiteFault;
+use super::toml_keys::ListTable;
 
 /// The span of entries that are not in the file: after all real ones.
 const SYNTHETIC_SPAN: Range<usize> = usize::MAX - 1..usize::MAX - 1;
@@ -49,7 +49,7 @@ pub fn fill(keys: &mut Map<String, Value>) -> Result<(), SiteFault> {
 ///
 /// # Errors
 /// When there is no such preset.
-pub(super) fn fill_table(table: &mut ListTable<'_>) -> Result<(), (usize, SiteFault)> {
+pub fn fill_table(table: &mut ListTable<'_>) -> Result<(), (usize, SiteFault)> {
     let DeValue::Table(entries) = table.get_mut() else { return Ok(()) };
     let text = |entries: &DeTable<'_>, key: &str| {
         let value = entries.get(key).and_then(|value| value.get_ref().as_str());
@@ -138,8 +138,8 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::config::definition;
-    use crate::config::preset_differences::{compare, user_keys};
+    use crate::definition;
+    use crate::preset_differences::{compare, user_keys};
 
     fn read(definition: Value) -> Map<String, Value> {
         definition::all_keys(&definition::read("index", &definition).unwrap())

@@ -6,16 +6,16 @@
 
 use serde::Deserialize;
 use serde_json::{Map, Value};
+use shoal_base::text::suggest::nearest;
 use shoal_http::config::void_patterns::find_void_patterns;
 use shoal_http::site::{SiteConfig, Sites, lint_site};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue, ValueDeserializer};
 
-use super::file::{display_key, take_key_at};
+pub use super::fault::SiteFault;
 use super::presets;
-pub use super::problem::SiteFault;
+use super::toml_keys::{display_key, take_key_at};
 use super::wording::expected;
-use crate::text::suggest::nearest;
 
 /// Parses and validates the definition of the site called `name`, without regard to other sites. A
 /// preset fills in what the definition leaves out. Settings that can never work are refused.
@@ -65,8 +65,7 @@ fn parse(
 }
 
 /// How headers to set and to remove are written.
-pub(super) const HEADERS_FORM: &str =
-    "expected `set = { NAME = \"VALUE\" }` and `remove = [\"NAME\"]`";
+pub const HEADERS_FORM: &str = "expected `set = { NAME = \"VALUE\" }` and `remove = [\"NAME\"]`";
 
 /// Checks one key independently of the others.
 fn check_key(key: &str, value: &Value) -> Option<SiteFault> {
@@ -104,7 +103,7 @@ fn locate_invalid_part(key: &str, value: &Value) -> Option<(String, Value)> {
 
 /// Rewords serde's unknown-field `error` for the setting `own`, and suggests the nearest key in
 /// `table`. The unknown key is named unless it is `own` itself. Returns `None` for any other error.
-pub(super) fn unknown_field(table: &str, own: &str, error: &str) -> Option<String> {
+pub fn unknown_field(table: &str, own: &str, error: &str) -> Option<String> {
     let mut words = backticked_words(error.strip_prefix("unknown field ")?);
     let key = words.next()?;
     let known: Vec<&str> = words.collect();
@@ -141,7 +140,7 @@ fn read_key(path: &str, value: Value) -> serde_json::Result<SiteConfig> {
 }
 
 /// The words in backticks in a serde error message.
-pub(super) fn backticked_words(message: &str) -> impl Iterator<Item = &str> {
+pub fn backticked_words(message: &str) -> impl Iterator<Item = &str> {
     message.split('`').skip(1).step_by(2)
 }
 

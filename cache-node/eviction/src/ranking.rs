@@ -44,25 +44,29 @@ const LOG_UNIT: i64 = 1 << 23;
 
 /// When an entry was last used, and how often. Concurrent uses may be counted as one.
 #[derive(Debug, Default)]
-pub(crate) struct UseStamp(AtomicU64);
+pub struct UseStamp(AtomicU64);
 
 impl UseStamp {
-    pub(crate) fn new(used_at_bytes: u64, uses: u8) -> Self {
+    /// The stamp of an entry that was last used at this value of [`Ranking::now_bytes`].
+    pub fn new(used_at_bytes: u64, uses: u8) -> Self {
         Self(AtomicU64::new(pack_stamp(used_at_bytes, uses)))
     }
 
     /// The value of [`Ranking::now_bytes`] at the last use.
     #[inline]
-    pub(crate) fn used_at_bytes(&self) -> u64 {
+    pub fn used_at_bytes(&self) -> u64 {
         self.0.load(Ordering::Relaxed) >> USES_BITS
     }
 
+    /// The number of uses, up to 15.
     #[inline]
-    pub(crate) fn uses(&self) -> u8 {
+    pub fn uses(&self) -> u8 {
         self.0.load(Ordering::Relaxed) as u8 & USES_MAX
     }
 
-    pub(crate) fn add_uses(&self, count: u8, now_bytes: u64) {
+    /// Counts further uses, the last of them at `now_bytes`.
+    #[inline]
+    pub fn add_uses(&self, count: u8, now_bytes: u64) {
         let stamp = pack_stamp(now_bytes, self.uses().saturating_add(count));
         // Written only if it changes, since readers on all cores share the cache line.
         if self.0.load(Ordering::Relaxed) != stamp {
@@ -71,13 +75,14 @@ impl UseStamp {
     }
 }
 
+#[inline]
 fn pack_stamp(used_at_bytes: u64, uses: u8) -> u64 {
     (used_at_bytes << USES_BITS) | u64::from(uses.min(USES_MAX))
 }
 
 /// The state of the policy, apart from its entries.
 #[derive(Debug)]
-pub(crate) struct Ranking {
+pub struct Ranking {
     now_bytes: u64,
     weight: f64,
     is_adaptive: bool,
@@ -89,7 +94,7 @@ pub(crate) struct Ranking {
 
 impl Ranking {
     /// Adapts, unless it gets a `fixed_weight`.
-    pub(crate) fn new(fixed_weight: Option<f64>) -> Self {
+    pub fn new(fixed_weight: Option<f64>) -> Self {
         Self {
             now_bytes: 0,
             weight: fixed_weight.unwrap_or(WEIGHT_MAX),
@@ -101,17 +106,18 @@ impl Ranking {
     }
 
     /// The clock: all bytes that were inserted.
-    pub(crate) fn now_bytes(&self) -> u64 {
+    pub fn now_bytes(&self) -> u64 {
         self.now_bytes
     }
 
-    pub(crate) fn advance(&mut self, bytes: u64) {
+    /// Advances the clock by the size of an inserted entry.
+    pub fn advance(&mut self, bytes: u64) {
         self.now_bytes = self.now_bytes.saturating_add(bytes);
     }
 
     /// Stamps a key that joins `entries` others. If it was evicted recently, it gets its uses back, and
     /// the number of evictions since then is returned too.
-    pub(crate) fn on_insert(&mut self, hash: u64, entries: usize) -> (UseStamp, Option<usize>) {
+    pub fn on_insert(&mut self, hash: u64, entries: usize) -> (UseStamp, Option<usize>) {
         let Some(evicted) = self.ghost.recall(mix(hash)) else {
             return (UseStamp::new(self.now_bytes, 0), None);
         };
@@ -125,7 +131,7 @@ impl Ranking {
     }
 
     /// Records that one of `entries` was evicted because of its rank.
-    pub(crate) fn on_evict(&mut self, hash: u64, uses: u8, entries: usize) {
+    pub fn on_evict(&mut self, hash: u64, uses: u8, entries: usize) {
         self.evictions += 1;
         let averaged = (entries / SOON_PART / 2).max(AVERAGED_EVICTIONS_MIN) as u64;
         self.victims_log_uses +=
@@ -134,7 +140,8 @@ impl Ranking {
         self.ghost.remember(mix(hash), uses, entries);
     }
 
-    pub(crate) fn was_evicted(&self, hash: u64) -> bool {
+    /// Whether the key with this hash was evicted recently.
+    pub fn was_evicted(&self, hash: u64) -> bool {
         self.ghost.contains(mix(hash))
     }
 
@@ -146,7 +153,8 @@ impl Ranking {
     }
 
     /// The rank of an entry of `bytes` in a cache that holds `cached_bytes`. The highest is evicted.
-    pub(crate) fn rank(&self, stamp: &UseStamp, bytes: u64, cached_bytes: u64) -> i64 {
+    #[inline]
+    pub fn rank(&self, stamp: &UseStamp, bytes: u64, cached_bytes: u64) -> i64 {
         let age_bytes = self.now_bytes.saturating_sub(stamp.used_at_bytes()).saturating_add(bytes);
         let by_uses = (self.weight * log2(u64::from(stamp.uses()) + 1) as f64) as i64;
         let rank = log2(age_bytes) + log2(bytes) / SIZE_ROOT - by_uses;
@@ -155,7 +163,7 @@ impl Ranking {
 
     /// Returns the position of the victim among `entries`. `rank` returns `None` for an entry that must
     /// stay. So must one that `is_held`, which may be slow, and is called for only a few.
-    pub(crate) fn select(
+    pub fn select(
         &self,
         entries: usize,
         rank: impl Fn(usize) -> Option<i64>,
@@ -195,6 +203,7 @@ fn log_uses(uses: u8) -> f64 {
 }
 
 /// A pseudo-random number below `bound`.
+#[inline]
 fn draw(seed: u64, step: usize, bound: usize) -> usize {
     (((mix(seed.wrapping_add(step as u64)) >> 32) * bound as u64) >> 32) as usize
 }

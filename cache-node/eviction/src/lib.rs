@@ -1,5 +1,5 @@
 //! PURE. Selects the entries to evict, and adapts between recency and frequency. Both the disk
-//! (objects) and the memory cache (chunks) use this module. The caller deletes the selected entries.
+//! (objects) and the memory cache (chunks) use this crate. The caller deletes the selected entries.
 //!
 //! Time is the number of bytes inserted. An entry has one word, with the time of its last use and the
 //! number of its uses. Of a random sample, the entry with the highest value of this term is evicted:
@@ -17,6 +17,8 @@
 //! weight applies to all entries at once. The capacity is not needed, so it may be a size, a number of
 //! entries or a full disk. `shoal-loadtest policy` compares the result with LRU and with fixed weights.
 //!
+//! Decided: a crate of its own, so that the estimate can run it without a store and RocksDB.
+//!
 //! A restart forgets the uses. After popularity has changed, adapting takes about as many misses as
 //! the cache holds.
 //!
@@ -28,8 +30,10 @@ mod policy;
 mod ranking;
 
 pub use policy::Policy;
-pub use ranking::WEIGHT_MAX;
-pub(crate) use ranking::{Ranking, UseStamp};
+pub use ranking::{Ranking, UseStamp, WEIGHT_MAX};
+
+/// Smallest budget of a store, in bytes; enough for a few of the largest chunks.
+pub const BUDGET_BYTES_MIN: u64 = 16 * 1024 * 1024;
 
 #[cfg(test)]
 mod tests;
