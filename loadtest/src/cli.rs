@@ -19,7 +19,7 @@ use shoal_load::units::parse_duration;
 use shoal_node::cli::pages::{CompletionArgs, ManArgs, with_examples};
 
 const EXIT_CODES: &str =
-    "Exit codes: 0 success, 1 could not run, 2 a threshold was missed, 64 invalid usage.";
+    "Exit codes: 0 success, 1 could not run, 2 the test did not pass, 64 invalid usage.";
 
 /// Examples for `--help`: blocks of a command name followed by example lines. The first example of
 /// each command also appears in the top-level help.

@@ -151,7 +151,7 @@ impl EdgeListLoad<'_> {
         command.arg(format!("{seconds}s")).arg("--edges-file").arg(self.edges);
         command.args(["--origin", self.origin.url(), "--max-failures", "0", "--max-wrong", "0"]);
         // A fill that its client abandons is not completed, and is repeated for the next client.
-        command.args(["--max-origin-ratio", "1.5"]);
+        command.args(["--max-origin-ratio", "1.5", "--allow-early-end"]);
         Process::start(&mut command, &self.folder.join("load.log"))
     }
 

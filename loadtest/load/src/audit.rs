@@ -4,15 +4,18 @@
 //! so a cache cannot improve its result by requesting other paths. Bytes for other paths are also
 //! reported separately. A threshold whose value could not be measured counts as missed.
 
+mod shortfalls;
+
 use std::{collections::BTreeMap, fmt, time::Duration};
 
 use schemars::JsonSchema;
 use serde::Serialize;
 
+pub use self::shortfalls::{Shortfall, ShortfallKind};
 use crate::driver::{LoadOutcome, OriginSnapshots};
 use crate::origin::stats::OriginCounters;
 use crate::sample::FailureKind;
-use crate::scenario::run::ThresholdLimits;
+use crate::scenario::RunScenario;
 use crate::workload::WorkloadCatalog;
 
 /// The object with the largest ratio of origin bytes to size.
@@ -80,8 +83,8 @@ pub struct ThresholdCheck {
     pub bound: Bound,
     /// The limit given with the flag.
     pub limit: f64,
-    /// The measured value; null when it could not be measured, in which case the threshold is
-    /// missed.
+    /// The measured value; null when it could not be measured, or for a percentile that falls on a
+    /// timeout or a late failure. The threshold is then missed.
     pub value: Option<f64>,
     /// Unit of limit and value: `ms`, `%` or `a second`; empty for counts and ratios.
     pub unit: &'static str,
@@ -121,11 +124,13 @@ pub struct RunEvaluation {
     pub origin: Option<Result<OriginTraffic, String>>,
     /// Every threshold of the run.
     pub checks: Vec<ThresholdCheck>,
+    /// Why the run has not tested what it was meant to.
+    pub shortfalls: Vec<Shortfall>,
 }
 
 impl RunEvaluation {
     /// Evaluates a run against its limits.
-    pub fn new(outcome: &LoadOutcome, limits: &ThresholdLimits) -> Self {
+    pub fn new(outcome: &LoadOutcome, scenario: &RunScenario) -> Self {
         let versions = outcome.recorder.count_versions_per_object();
         let size = |(object, count): (&usize, &u64)| outcome.catalog.size_bytes(*object) * count;
         let unique_bytes = versions.iter().map(size).sum();
@@ -133,16 +138,17 @@ impl RunEvaluation {
         let origin =
             counts.map(|counts| compute_origin_traffic(counts, outcome, &versions, unique_bytes));
         let checks = check_thresholds(
-            limits,
+            scenario,
             outcome,
             origin.as_ref().and_then(|origin| origin.as_ref().ok()),
         );
-        Self { unique_bytes, objects_touched: versions.len() as u64, origin, checks }
+        let shortfalls = shortfalls::list_shortfalls(outcome, scenario);
+        Self { unique_bytes, objects_touched: versions.len() as u64, origin, checks, shortfalls }
     }
 
-    /// True when every threshold is met.
+    /// True when the run has no shortfall, and meets every threshold.
     pub fn ok(&self) -> bool {
-        self.checks.iter().all(|check| check.met)
+        self.shortfalls.is_empty() && self.checks.iter().all(|check| check.met)
     }
 }
 
@@ -217,11 +223,12 @@ fn find_worst_object(
 
 /// Checks every threshold that has a limit.
 fn check_thresholds(
-    limits: &ThresholdLimits,
+    scenario: &RunScenario,
     outcome: &LoadOutcome,
     origin: Option<&OriginTraffic>,
 ) -> Vec<ThresholdCheck> {
     let LoadOutcome { recorder, elapsed, .. } = outcome;
+    let limits = &scenario.limits;
     let count_failures = |kind| recorder.failures_of(kind) as f64;
     // Staleness is unknown unless at least one reply could have been stale.
     let stale = (recorder.audited > 0).then(|| count_failures(FailureKind::Stale));
@@ -235,9 +242,14 @@ fn check_thresholds(
         .map(|origin| origin.worst_object.as_ref().map_or(0.0, |worst| worst.ratio));
     let offload = origin.and_then(|origin| origin.offload_bytes_pct);
     let ms = |limit: Option<Duration>| limit.map(|limit| limit.as_secs_f64() * 1e3);
-    let latency = &recorder.latency;
-    let quantile_ms =
-        |quantile| (latency.count() > 0).then(|| latency.quantile_us(quantile) as f64 / 1e3);
+    let quantile_ms = |quantile, limit: Option<Duration>| {
+        Some(recorder.find_judged_quantile_us(quantile, limit?)? as f64 / 1e3)
+    };
+    // In a replay, a verified error or redirect is one that the log has too.
+    let as_logged =
+        if scenario.load.real_paths { recorder.verified - recorder.with_content } else { 0 };
+    let content_pct = fraction(recorder.with_content, outcome.due().saturating_sub(as_logged))
+        .map_or(0.0, |share| 100.0 * share);
     let per_s = recorder.verified as f64 / elapsed.as_secs_f64().max(1e-6);
     let failures = recorder.failures() as f64;
     let concurrency = origin.map(|origin| origin.concurrency_max as f64);
@@ -250,10 +262,11 @@ fn check_thresholds(
         ("max-object-ratio", "", limits.object_ratio_max, object_ratio),
         ("max-origin-concurrency", "", concurrency_max, concurrency),
         ("min-offload", "%", limits.offload_min_pct, offload),
-        ("max-p50", "ms", ms(limits.p50_max), quantile_ms(0.5)),
-        ("max-p99", "ms", ms(limits.p99_max), quantile_ms(0.99)),
-        ("max-p99-9", "ms", ms(limits.p99_9_max), quantile_ms(0.999)),
+        ("max-p50", "ms", ms(limits.p50_max), quantile_ms(0.5, limits.p50_max)),
+        ("max-p99", "ms", ms(limits.p99_max), quantile_ms(0.99, limits.p99_max)),
+        ("max-p99-9", "ms", ms(limits.p99_9_max), quantile_ms(0.999, limits.p99_9_max)),
         ("min-rate", "a second", limits.rate_min_per_s, Some(per_s)),
+        ("min-content", "%", Some(limits.content_min_pct), Some(content_pct)),
     ];
     let check = |(flag, unit, limit, value): (&'static str, _, Option<f64>, Option<f64>)| {
         let limit = limit?;

@@ -13,7 +13,7 @@ use crate::{report::sheet::Sheet, scenario::outputs::OutputArgs};
 
 /// The exit code when a command could not run.
 pub const EXIT_FAILED: u8 = 1;
-/// The exit code when a threshold was missed.
+/// The exit code when a test ran and did not pass.
 pub const EXIT_MISSED: u8 = 2;
 /// The exit code for an invalid command line (EX_USAGE of sysexits.h).
 pub const EXIT_USAGE: u8 = 64;

@@ -219,8 +219,6 @@ async fn run_load_and_faults(
         // The upload counters of restarted nodes start again at zero.
         report.uploads = None;
     }
-    // If a fault could not be injected, the scenario has not tested what it is meant to test.
-    report.ok &= marks.iter().all(|mark| mark.done);
-    report.marks = marks;
+    report.add_marks(marks);
     Ok(report)
 }

@@ -80,7 +80,7 @@ pub(super) fn finish_report(
     output::write(outputs, &report, &report.sheet(), || report.csv())?;
     if outputs.prints_json() {
         // The text report lists missed thresholds. With JSON output they go to stderr.
-        for check in report.thresholds.iter().filter(|check| !check.met) {
+        for (_, check) in report.list_checks().filter(|(is_met, _)| !is_met) {
             drop(writeln!(stderr(), "{check}"));
         }
     }

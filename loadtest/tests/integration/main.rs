@@ -29,3 +29,4 @@ mod skip;
 mod support;
 mod swarm;
 mod transfer;
+mod verdict;

@@ -9,6 +9,7 @@ use tempfile::TempDir;
 use tokio::{net::TcpStream, process::Command};
 
 use crate::support::{LoadtestOutput, RunningTestOrigin, loadtest};
+use crate::verdict::list_reasons;
 
 const LOCATIONS: &str = r#"
     location / { return 404; }
@@ -126,6 +127,37 @@ async fn a_log_is_replayed_without_writes_and_states_what_it_left_out() {
     let seen = site.list_requests().await;
     assert!(seen.len() == 5 && !seen.concat().contains("DELETE"), "{seen:?}");
     assert_eq!(other.stats().await.totals.requests, 0);
+}
+
+#[tokio::test]
+async fn a_list_that_gets_too_little_content_does_not_pass() {
+    let Some(site) = OwnSite::start("").await else { return };
+    for (flags, list, expected) in [
+        ("", "/moved", &["no_content", "min-content"][..]),
+        ("", "/same\n/moved\n/moved/too", &["min-content"]),
+        ("", "HEAD /same", &["no_content"]),
+        ("--min-content 0", "/moved", &[]),
+    ] {
+        let output = site.run(&format!("{flags} --rate 9 --popularity scan --urls"), list).await;
+        assert_eq!(list_reasons(&output), expected, "{flags} {list}");
+    }
+}
+
+#[tokio::test]
+async fn a_replay_compares_statuses_with_its_log() {
+    let Some(site) = OwnSite::start("").await else { return };
+    let heading = "time,url,status,bytes\n";
+    let content = "0,/same,200,4\n0,/same,200,4\n";
+    for (lines, expected) in [
+        (format!("{content}{}", "0,/moved,302,0\n0,/gone,404,0\n".repeat(3)), &[][..]),
+        (format!("{content}0,/same,503,0\n"), &[]),
+        (format!("{content}0,/moved,200,4\n"), &["max-failures"]),
+        (format!("{content}0,/same,403,0\n"), &["max-failures"]),
+        ("0,/gone,404,0\n".to_owned(), &["no_content", "min-content"]),
+    ] {
+        let output = site.run("--real-paths --trace", &format!("{heading}{lines}")).await;
+        assert_eq!(list_reasons(&output), expected, "{lines}");
+    }
 }
 
 #[tokio::test]

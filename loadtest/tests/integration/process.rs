@@ -180,7 +180,8 @@ async fn interrupted_run_reports_partial_results() {
     signal(&child, "INT").await;
     let output = wait_for_exit(child).await;
     let report = output.json();
-    assert_eq!((output.code, &report["interrupted"]), (0, &true.into()), "{output:?}");
+    assert_eq!((output.code, &report["interrupted"]), (2, &true.into()), "{output:?}");
+    assert_eq!(report["shortfalls"][0]["kind"], "interrupted");
     assert!(report["requests"]["verified"].as_u64().unwrap() >= 19);
     assert_eq!(report["requests"]["unfinished"], 0);
 }
@@ -190,7 +191,7 @@ async fn a_second_signal_does_not_wait_for_replies() {
     let edge = FaultyEdge::start(EdgeBehaviour::Silent).await;
     let url = edge.url();
     let words = ["run", "--edge", &url, "--duration", "1h", "--timeout", "1h", "--json"];
-    let child = start(&words);
+    let child = start(&[&words[..], &["--allow-early-end"]].concat());
     while edge.requests_received() < 3 {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
@@ -202,6 +203,7 @@ async fn a_second_signal_does_not_wait_for_replies() {
     let requests = output.json()["requests"].clone();
     assert!(requests["unfinished"].as_u64().unwrap() > 0, "{requests}");
     assert_eq!(requests["unfinished"], requests["sent"]);
+    assert_eq!(output.json()["shortfalls"][0]["kind"], "unfinished");
 }
 
 #[test]

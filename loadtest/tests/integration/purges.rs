@@ -64,7 +64,7 @@ async fn a_cache_that_is_never_purged_is_stale() {
     assert!(output.err.contains("missed  --max-stale: "), "{}", output.err);
     let examples = report["failure_examples"].to_string();
     assert!(examples.contains("version 0; the purge for version "), "{examples}");
-    let allowing = format!("{line} --max-stale 1000 --max-failures 1000");
+    let allowing = format!("{line} --max-stale 1000 --max-failures 1000 --min-content 0");
     assert_eq!(loadtest(&allowing).await.code, 0);
 }
 

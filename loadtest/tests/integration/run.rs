@@ -103,7 +103,7 @@ async fn wrong_bytes_have_a_threshold_of_their_own() {
     let output = loadtest(&line).await;
     assert_eq!(output.code, 2);
     assert!(output.out.contains("missed  --max-wrong"), "{}", output.out);
-    let output = loadtest(&format!("{line} --max-wrong 1000")).await;
+    let output = loadtest(&format!("{line} --max-wrong 1000 --min-content 0")).await;
     assert_eq!(output.code, 0, "{output:?}");
 }
 

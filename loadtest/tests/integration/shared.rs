@@ -269,5 +269,5 @@ async fn interrupted_workers_report_partial_results() {
     let (child, _) = start_three_workers(&origin).await;
     signal(&child, "INT").await;
     let output = tokio::time::timeout(EXIT_DEADLINE, wait_for_exit(child)).await.unwrap();
-    assert!(output.code == 0 && output.out.contains("ended early"), "{output:?}");
+    assert!(output.code == 2 && output.out.contains("ended early"), "{output:?}");
 }

@@ -129,7 +129,14 @@ pub(crate) fn load(kube: &Kube, name: &str) -> Value {
     let mut args = vec!["run".to_owned(), edge(""), edge(".svc"), edge(".svc.cluster.local")];
     args.push(format!("--host={HOST}"));
     args.push(format!("--rate={}", s.rate));
-    let fixed = ["--duration=24h", "--resend", "--close-every=8", "--follow", "--json"];
+    let fixed = [
+        "--duration=24h",
+        "--allow-early-end",
+        "--resend",
+        "--close-every=8",
+        "--follow",
+        "--json",
+    ];
     args.extend(fixed.iter().chain(OBJECTS).map(|arg| (*arg).to_owned()));
     let pod = json!({
         "nodeName": home_machine(kube), "restartPolicy": "Never",

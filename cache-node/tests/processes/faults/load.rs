@@ -59,7 +59,7 @@ impl RunningLoad {
         let mut command = plan.command;
         command.args(["run", "--rate", &RATE.to_string(), "--objects", OBJECTS, "--sizes", SIZES]);
         command.args(["--zipf", "0.4", "--prefix", &format!("load{number}")]);
-        command.args(["--duration", DURATION, "--follow"]);
+        command.args(["--duration", DURATION, "--allow-early-end", "--follow"]);
         command.arg("--edges-file").arg(&edges).args(["--origin", plan.origin]);
         command.args(["--max-failures", "0", "--max-wrong", "0"]);
         command.args(["--max-origin-ratio", plan.origin_ratio]);

@@ -14,7 +14,7 @@ use super::{LoadOutcome, OriginSnapshots, inputs::read_inputs, traffic::TrafficR
 use crate::scenario::{EdgeUrl, RunScenario, load::Share, outputs::OutputArgs, run::EDGES_MAX};
 
 /// Format version of `--sums` files. Increment it when older files can no longer be read.
-pub const SUMS_VERSION: u32 = 3;
+pub const SUMS_VERSION: u32 = 4;
 /// Maximum size of a `--sums` file.
 const SUMS_MAX_BYTES: u64 = 512 << 20;
 

@@ -1,6 +1,6 @@
 //! Requests to the user's own site, whose bytes cannot be predicted.
 //!
-//! A response is verified if it is complete, has no unexpected error status, and has the same body
+//! A response is verified if it is complete, has the expected status, and has the same body
 //! as the first response with its URL, strong `ETag`, coding and range. Redirects are not followed.
 
 use std::collections::HashMap;
@@ -58,6 +58,27 @@ fn identify_body(url: &SiteUrl, status: StatusCode, headers: &HeaderMap) -> Opti
         hasher.update(part).update(b"\n");
     }
     Some(hasher.finalize())
+}
+
+/// Compares a status with the log's, which is `Some(None)` for content. Without a log, only errors fail.
+fn check_status(status: StatusCode, logged: Option<Option<u16>>) -> Result<(), String> {
+    let code = status.as_u16();
+    let Some(logged) = logged else {
+        return if code < 400 { Ok(()) } else { Err(status.to_string()) };
+    };
+    match logged {
+        // A replay cannot always send the original's range or condition, so these replace each other.
+        None if matches!(code, 200 | 203 | 206 | 304) => Ok(()),
+        None => Err(format!("{status}, but the log has content")),
+        Some(logged) if logged == code || (is_circumstantial(logged) && code < 400) => Ok(()),
+        Some(logged) => Err(format!("{status}, but the log has {logged}")),
+    }
+}
+
+/// Whether a logged status depends on the moment, or on headers that a replay does not send. From 440
+/// on, proxies also have their own codes for clients that left.
+fn is_circumstantial(status: u16) -> bool {
+    matches!(status, ..200 | 400 | 408 | 412 | 416 | 421 | 425 | 429 | 431 | 440..451 | 452..)
 }
 
 /// Moves a range that ends beyond an object into the object, and keeps its length. If the size is
@@ -146,10 +167,9 @@ impl LoadRun {
             hasher.update(&data);
         }
         sample.first_byte.get_or_insert_with(|| self.clock.now());
-        let status = head.status.as_u16();
-        if status >= 400 && url.logged_status != Some(status) {
-            return Err(RequestFailure::new(FailureKind::Status, head.status.to_string()));
-        }
+        let logged = self.scenario.load.real_paths.then_some(url.logged_status);
+        check_status(head.status, logged)
+            .map_err(|detail| RequestFailure::new(FailureKind::Status, detail))?;
         let identity = identify_body(url, head.status, &head.headers);
         let tag = head.headers.get(ETAG).and_then(|tag| tag.to_str().ok());
         let mut seen = self.seen.lock();
@@ -169,6 +189,22 @@ impl LoadRun {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_replay_needs_the_logged_status_unless_that_was_circumstantial() {
+        let list_accepted = |logged| {
+            let is_accepted =
+                |code: &u16| check_status(StatusCode::from_u16(*code).unwrap(), logged).is_ok();
+            [200, 204, 304, 301, 302, 404, 503].into_iter().filter(is_accepted).collect::<Vec<_>>()
+        };
+        assert_eq!(list_accepted(None), [200, 204, 304, 301, 302]);
+        assert_eq!(list_accepted(Some(None)), [200, 304]);
+        for logged in [204, 301, 404] {
+            assert_eq!(list_accepted(Some(Some(logged))), [logged]);
+        }
+        assert_eq!(list_accepted(Some(Some(499))), [200, 204, 304, 301, 302]);
+        assert_eq!(list_accepted(Some(Some(503))), [200, 204, 304, 301, 302, 503]);
+    }
 
     #[test]
     fn a_guessed_range_moves_into_the_object() {

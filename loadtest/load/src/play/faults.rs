@@ -77,6 +77,9 @@ impl PlayCluster {
                 None => injector.undo_expired(at).await,
             }
         }
+        for fault in remaining {
+            injector.mark(clock.now(), None, Err(anyhow!("the load ended before {fault}")));
+        }
         injector.load_finished.cancelled().await;
         injector.undo_expired(Duration::MAX).await;
         for fault in std::mem::take(&mut injector.active) {

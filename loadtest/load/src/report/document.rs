@@ -13,7 +13,7 @@ use super::generator::GeneratorStats;
 use super::over_time::{IntervalReport, build_intervals};
 use super::replay::ReplayCoverage;
 use super::sources::{SourceReport, source_reports};
-use crate::audit::{OriginTraffic, RunEvaluation, ThresholdCheck};
+use crate::audit::{OriginTraffic, RunEvaluation, Shortfall, ShortfallKind, ThresholdCheck};
 use crate::clock;
 use crate::driver::LoadOutcome;
 use crate::driver::uploads::Uploads;
@@ -46,8 +46,10 @@ pub struct RunReport {
     pub environment: Environment,
     /// The scenario of `play`; null for `run`.
     pub played: Option<PlayedScenario>,
-    /// True when every threshold is met; the exit code is then 0, else 2.
+    /// True when every threshold is met and `shortfalls` is empty; the exit code is then 0, else 2.
     pub ok: bool,
+    /// Why the run has not tested what it was meant to.
+    pub shortfalls: Vec<Shortfall>,
     /// True when a signal ended the run early.
     pub interrupted: bool,
     /// From the first request's scheduled time to the last reply.
@@ -265,7 +267,7 @@ impl RunReport {
     /// Builds the report from a run's scenario and outcome, and checks the thresholds.
     pub fn new(scenario: &RunScenario, outcome: &LoadOutcome) -> Self {
         let LoadOutcome { recorder, catalog, elapsed, .. } = outcome;
-        let findings = RunEvaluation::new(outcome, &scenario.limits);
+        let findings = RunEvaluation::new(outcome, scenario);
         let mut reported = scenario.clone();
         reported.load.catalog.objects = catalog.count();
         let per_s = |amount: u64| amount as f64 / elapsed.as_secs_f64().max(1e-6);
@@ -285,6 +287,7 @@ impl RunReport {
             environment: Environment::current(),
             played: None,
             ok: findings.ok(),
+            shortfalls: findings.shortfalls,
             interrupted: outcome.interrupted,
             elapsed_ms: ms(*elapsed),
             scenario: reported,
@@ -331,6 +334,22 @@ impl RunReport {
             marks: Vec::new(),
             comparison: None,
         }
+    }
+
+    /// Adds the faults of a scenario. The run does not pass if one of them was not done.
+    pub fn add_marks(&mut self, marks: Vec<FaultMark>) {
+        self.shortfalls.extend(marks.iter().filter(|mark| !mark.done).map(|mark| Shortfall {
+            kind: ShortfallKind::FaultNotDone,
+            detail: format!("a fault was not done: {}", mark.what),
+        }));
+        self.ok &= self.shortfalls.is_empty();
+        self.marks = marks;
+    }
+
+    /// A line for each threshold and each shortfall, with whether it lets the run pass.
+    pub fn list_checks(&self) -> impl Iterator<Item = (bool, String)> {
+        let thresholds = self.thresholds.iter().map(|it| (it.met, it.to_string()));
+        thresholds.chain(self.shortfalls.iter().map(|it| (false, it.to_string())))
     }
 }
 

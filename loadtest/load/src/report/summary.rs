@@ -26,16 +26,13 @@ impl RunReport {
         if !self.scenario.load.is_own_site() {
             sheet.setting += &format!(", {} unique", show_bytes(received.unique_bytes));
         }
-        let is_partial = self.replay.as_ref().is_some_and(|replay| replay.left_out > 0);
         sheet.interrupted = self.interrupted;
-        let not_done = self.marks.iter().any(|mark| !mark.done);
-        sheet.verdict = Some(match (self.ok, not_done) {
-            (_, true) => (false, "Failed: some of the scenario's faults could not be injected"),
-            (true, _) if is_partial => (false, "Incomplete: only a part of the trace was replayed"),
+        sheet.verdict = Some(match (self.ok, self.thresholds.iter().all(|it| it.met)) {
             (true, _) => (true, "Passed: all thresholds are met"),
-            (false, _) => (false, "Failed: a threshold is missed"),
+            (false, true) => (false, "Incomplete: the run has not tested what it was meant to"),
+            (false, false) => (false, "Failed: a threshold is missed"),
         });
-        sheet.thresholds = self.thresholds.iter().map(|it| (it.met, it.to_string())).collect();
+        sheet.thresholds = self.list_checks().collect();
         sheet.problems = self.generator.warning(&self.send_lag).into_iter().collect();
         sheet.problems.extend(self.replay.iter().flat_map(|replay| replay.notes.clone()));
         sheet.findings = self.sentences();
@@ -74,6 +71,7 @@ impl RunReport {
         });
         let more = [
             times,
+            self.describe_unanswered(),
             offload,
             describe_slowest_source(&self.sources),
             self.describe_faults(),
@@ -113,6 +111,18 @@ impl RunReport {
             let _ = write!(text, ", {} abandoned because their edge was removed", counts.abandoned);
         }
         text + "."
+    }
+
+    fn describe_unanswered(&self) -> Option<String> {
+        let kinds = [FailureKind::Timeout, FailureKind::Unsent];
+        let count = self.failures.iter().filter(|it| kinds.contains(&it.kind)).map(|it| it.count);
+        Some(count.sum()).filter(|count| *count > 0).map(|count| {
+            format!(
+                "The times omit {} that timed out or could not be sent. Thresholds on percentiles \
+                 count such requests as slower than any limit.",
+                show_counted(count, "request")
+            )
+        })
     }
 
     fn describe_faults(&self) -> Option<String> {

@@ -69,6 +69,12 @@ impl LatencyHistogram {
         self.histogram.len()
     }
 
+    /// How many times exceed `limit`.
+    pub fn count_above(&self, limit: Duration) -> u64 {
+        let limit_us = u64::try_from(limit.as_micros()).unwrap_or(u64::MAX);
+        self.count() - self.histogram.count_between(0, limit_us.min(LATENCY_MAX_US))
+    }
+
     /// The time at `quantile` (0 to 1); 0 if empty.
     pub fn quantile_us(&self, quantile: f64) -> u64 {
         self.histogram.value_at_quantile(quantile).min(self.max_us())

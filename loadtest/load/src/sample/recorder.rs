@@ -2,7 +2,7 @@
 //!
 //! Invariant: every sample is exactly one of verified, failed (with one kind) or abandoned. Only
 //! verified requests enter the latency histograms. Failures are counted separately, so that fast
-//! refusals cannot improve the latency.
+//! refusals cannot improve the latency. Thresholds add the slow failures, so that those cannot either.
 
 use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
@@ -40,6 +40,12 @@ pub struct FailedRequest {
 pub struct SampleRecorder {
     /// Verified requests.
     pub verified: u64,
+    /// Verified requests whose status is 2xx or 304.
+    #[serde(default)]
+    pub with_content: u64,
+    /// Their body bytes.
+    #[serde(default)]
+    pub content_bytes: u64,
     /// Requests whose edge left the list while they were in flight.
     pub abandoned: u64,
     /// Resends after a reused connection closed before any response byte.
@@ -52,6 +58,9 @@ pub struct SampleRecorder {
     pub first_byte: LatencyHistogram,
     /// Scheduled time to actual send: the delay that the load tester added.
     pub send_lag: LatencyHistogram,
+    /// Scheduled time to failure, for failed requests that were sent and did not time out.
+    #[serde(default)]
+    time_to_failure: LatencyHistogram,
     /// Verified requests by the status of the nearest cache.
     pub statuses: Vec<(CacheStatus, GroupSums)>,
     /// Replies by their HTTP status.
@@ -109,6 +118,9 @@ impl SampleRecorder {
             None => self.record_verified(&sample),
             Some(_) if abandoned => {}
             Some(failure) => {
+                if failure.kind != FailureKind::Timeout {
+                    self.time_to_failure.record(sample.finished.saturating_sub(sample.intended));
+                }
                 let edge = Some(sample.edge);
                 let object = sample.object;
                 self.record_failure(FailedRequest { edge, object, at: sample.finished, failure });
@@ -133,6 +145,21 @@ impl SampleRecorder {
         self.failed.iter().sum()
     }
 
+    /// Requests that timed out or were never sent.
+    pub fn count_unanswered(&self) -> u64 {
+        self.failures_of(FailureKind::Timeout) + self.failures_of(FailureKind::Unsent)
+    }
+
+    /// The latency at `quantile` (0 to 1), for a comparison with `limit`. Unanswered requests, and those
+    /// that failed later than `limit`, rank above all verified ones. `None` if the quantile is among them.
+    pub fn find_judged_quantile_us(&self, quantile: f64, limit: Duration) -> Option<u64> {
+        let verified = self.latency.count();
+        let late = self.count_unanswered() + self.time_to_failure.count_above(limit);
+        let rank = (quantile * (verified + late) as f64).ceil().max(1.0);
+        // Half a rank less, so that rounding cannot select the next request.
+        (rank <= verified as f64).then(|| self.latency.quantile_us((rank - 0.5) / verified as f64))
+    }
+
     /// The number of verified versions of each object that has any.
     pub fn count_versions_per_object(&self) -> BTreeMap<usize, u64> {
         let mut touched = BTreeMap::new();
@@ -151,6 +178,8 @@ impl SampleRecorder {
     /// process's edge numbers to this recorder's.
     pub fn absorb(&mut self, other: Self, edges: &[usize], start_offset: Duration) {
         self.verified += other.verified;
+        self.with_content += other.with_content;
+        self.content_bytes += other.content_bytes;
         self.abandoned += other.abandoned;
         self.resent += other.resent;
         self.received_bytes += other.received_bytes;
@@ -162,6 +191,7 @@ impl SampleRecorder {
         self.latency.absorb(&other.latency);
         self.first_byte.absorb(&other.first_byte);
         self.send_lag.absorb(&other.send_lag);
+        self.time_to_failure.absorb(&other.time_to_failure);
         for (status, sums) in &other.statuses {
             self.status_mut(*status).absorb(sums);
         }
@@ -188,6 +218,10 @@ impl SampleRecorder {
     }
 
     fn record_verified(&mut self, sample: &RequestSample) {
+        if matches!(sample.status, Some(200..300 | 304)) {
+            self.with_content += 1;
+            self.content_bytes += sample.received_bytes;
+        }
         let latency = sample.finished.saturating_sub(sample.intended);
         self.latency.record(latency);
         if let Some(first_byte) = sample.first_byte {

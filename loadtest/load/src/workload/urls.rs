@@ -19,7 +19,7 @@ pub(crate) struct SiteUrl {
     pub(crate) target: String,
     /// The method is `HEAD` instead of `GET`. No other method can be expressed.
     pub(crate) is_head: bool,
-    /// The log's status, if it had no content. The same error is no failure in a replay.
+    /// The log's status, if it had no content.
     pub(crate) logged_status: Option<u16>,
     /// The log lacks offsets of this URL's ranges, so they may lie beyond the real object.
     pub(crate) has_guessed_offsets: bool,
