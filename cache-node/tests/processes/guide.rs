@@ -63,7 +63,6 @@ fn adapt_commands(text: &str, cluster: &Cluster, origin: &Origin) -> String {
     // Replace the examples' object names, and their addresses of members and origins, with real
     // ones.
     for (theirs, ours) in [
-        ("/some/", "/o/1000/"),
         ("example.com/a.html", "example.com/o/1000/a"),
         ("example.com/b.html", "example.com/o/1000/b"),
         ("http://node-0:9400", cluster.admin_url("node-0")),
@@ -90,7 +89,11 @@ fn commands_in_the_manual_work_as_documented() {
     for page in RUN.into_iter().flat_map(pages) {
         let name = page.file_stem().unwrap().to_str().unwrap().to_owned();
         let blocks = read_fenced_blocks(&page).into_iter().filter(|block| block.kind == "sh");
-        let script: String = blocks.map(|block| block.text).collect();
+        let mut script: String = blocks.map(|block| block.text).collect();
+        // Only the README has the reader's own origin. Other pages must name what the demo origin has.
+        if name == "README" {
+            script = script.replace("/some/", "/o/1000/");
+        }
         let script = adapt_commands(&format!("{exports}\n{script}"), &cluster, &origin);
         // The examples' ports are below 18800, where those of the process tests begin.
         assert!(
