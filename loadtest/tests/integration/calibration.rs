@@ -77,10 +77,12 @@ async fn compare(name: &str, lines: &str, node_bytes: usize, max_age_s: u64) {
     };
     let (mut up, cluster) = setup::start_cluster(&options).await.unwrap();
     let edges: Vec<_> = cluster.nodes.iter().filter_map(|node| node.edge.clone()).collect();
+    let admins: Vec<_> = cluster.nodes.iter().map(|node| node.admin.clone()).collect();
     let replay = loadtest(&format!(
-        "run --edges {} --origin {} --seed {SEED} --trace {log} --duration 10m \
+        "run --edges {} --admins {} --origin {} --seed {SEED} --trace {log} --duration 10m \
          --max-origin-ratio 1000 --json",
         edges.join(","),
+        admins.join(","),
         origin.url()
     ))
     .await;
@@ -105,6 +107,15 @@ async fn compare(name: &str, lines: &str, node_bytes: usize, max_age_s: u64) {
         println!("{name}, offload of {unit}: estimated {estimated:.1} %, replayed {real:.1} %");
         (estimated - real).abs()
     });
+    // With one node per zone, the bill takes all traffic between nodes as traffic between zones.
+    let uploads = replay["uploads"]["bytes"].as_array().unwrap().iter();
+    let real_gb = uploads.map(|it| it.as_f64().unwrap()).sum::<f64>() / 1e9;
+    let mut items = estimate["bill"]["lines"].as_array().unwrap().iter();
+    let monthly_gb = &items.find(|it| it["item"] == "zone_traffic").unwrap()["amount_after"];
+    let months = estimate["log"]["period_s"].as_f64().unwrap() / (30.0 * 86_400.0);
+    let billed_gb = monthly_gb.as_f64().unwrap() * months;
+    println!("{name}, traffic between nodes: billed {billed_gb:.3} GB, replayed {real_gb:.3} GB");
+    assert!(real_gb <= billed_gb, "{name}: the bill's traffic between zones is too low");
     assert!(differences.iter().all(|it| *it <= DIFFERENCE_MAX_POINTS), "{name}: {differences:?}");
 }
 

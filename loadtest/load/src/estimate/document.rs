@@ -3,11 +3,12 @@
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use super::bill::MonthlyBill;
 use super::queries::SplittingParameter;
 use super::rules::OriginCause;
 use super::volume::TrafficShare;
 use crate::report::environment::Environment;
-use crate::scenario::estimate::Prices;
+use crate::scenario::prices::Prices;
 
 /// Increment this when a key is removed or changes its meaning.
 pub(super) const REPORT_VERSION: u32 = 1;
@@ -32,6 +33,8 @@ pub struct EstimateReport {
     /// The smallest cluster within one point of an unlimited disk's offload, with the first lifetime;
     /// the largest if there is none. The keys below describe this cluster.
     pub(super) recommended: ClusterEstimate,
+    /// Its bill for 30 days; null without times.
+    pub(super) bill: Option<MonthlyBill>,
     /// What an unlimited disk would add to its offload.
     pub(super) more_disk: TrafficShare,
     /// Its offload in the second half of the log; null for a log of less than two minutes.
@@ -88,9 +91,13 @@ pub(super) struct ClusterEstimate {
     pub(super) offload: TrafficShare,
     /// The offload of bytes if each validation fetched the content again.
     pub(super) offload_if_changed_pct: f64,
-    /// The price of the offloaded traffic of 30 days, minus that of the nodes; null without prices
-    /// or times.
+    /// By how much the priced items of the bill for 30 days fall; negative if they rise, and null without
+    /// prices or times. It is the whole saving only if `missing_prices` is 0.
     pub(super) saving_per_month: Option<f64>,
+    /// What those items cost with the cluster; null without prices or times.
+    pub(super) cost_per_month: Option<f64>,
+    /// The items of the bill that have no price.
+    pub(super) missing_prices: usize,
 }
 
 /// The origin's busiest minutes.

@@ -5,6 +5,7 @@ use std::io::{Write, stderr};
 use anyhow::{Context, Result, ensure};
 use shoal_node::store::BUDGET_BYTES_MIN;
 
+use super::bill::{MonthlyBill, MonthlyUsage};
 use super::caveats::list_caveats;
 use super::document::{
     ClusterEstimate, EstimateReport, LogTotals, OffloadLimit, OriginPeaks, PeakRate, REPORT_VERSION,
@@ -17,7 +18,7 @@ use super::survey::LogSurvey;
 use super::volume::{MINUTE_MS, MinuteVolumes, TrafficShare, TrafficVolume};
 use crate::clock;
 use crate::report::environment::Environment;
-use crate::scenario::estimate::{EstimateArgs, LIFETIMES_MAX, Prices};
+use crate::scenario::estimate::{EstimateArgs, LIFETIMES_MAX};
 use crate::units::show_bytes;
 use crate::workload::trace::ScanSummary;
 
@@ -100,6 +101,7 @@ pub(super) fn build_report(
         prices: args.prices,
         clusters,
         recommended: forecast.evaluate(*disk_bytes, totals, 0),
+        bill: forecast.compute_bill(*disk_bytes, totals, 0),
         more_disk: compute_gain(totals),
         second_half: forecast.evaluate_second_half(&minutes),
         sampling_error,
@@ -147,12 +149,34 @@ impl Forecast<'_> {
         self.list_sizes().into_iter().map(simulate).collect()
     }
 
-    fn evaluate(&self, disk_bytes: u64, totals: &ReplayTotals, index: usize) -> ClusterEstimate {
+    fn compute_offloaded(&self, totals: &ReplayTotals, index: usize) -> TrafficVolume {
         let LogSurvey { total, uncached, .. } = self.survey;
-        let cacheable = uncached.values().copied().fold(*total, TrafficVolume::subtract);
-        let saved = cacheable.subtract(totals.sum(index));
+        uncached.values().copied().fold(*total, TrafficVolume::subtract).subtract(totals.sum(index))
+    }
+
+    fn compute_bill(
+        &self,
+        disk_bytes: u64,
+        totals: &ReplayTotals,
+        index: usize,
+    ) -> Option<MonthlyBill> {
+        let factor = MONTH_S / self.survey.period_s()?;
+        let usage = MonthlyUsage {
+            logged: self.survey.total.scale(factor),
+            offloaded: self.compute_offloaded(totals, index).scale(factor),
+            offloaded_max: self.compute_offloaded(&self.unlimited, index).scale(factor),
+            filled_bytes: totals.fills.bytes * factor,
+            disk_bytes,
+            nodes: self.args.count_nodes(disk_bytes),
+        };
+        Some(MonthlyBill::new(usage, self.args.placement, self.args.prices))
+    }
+
+    fn evaluate(&self, disk_bytes: u64, totals: &ReplayTotals, index: usize) -> ClusterEstimate {
+        let total = &self.survey.total;
+        let saved = self.compute_offloaded(totals, index);
         let nodes = self.args.count_nodes(disk_bytes);
-        let per_month = self.survey.period_s().map(|period_s| saved.scale(MONTH_S / period_s));
+        let bill = self.compute_bill(disk_bytes, totals, index);
         ClusterEstimate {
             disk_bytes,
             nodes,
@@ -162,7 +186,9 @@ impl Forecast<'_> {
                 .subtract(totals.validations[index])
                 .to_share(*total)
                 .bytes_pct,
-            saving_per_month: per_month.and_then(|it| compute_saving(self.args.prices, it, nodes)),
+            saving_per_month: bill.as_ref().and_then(MonthlyBill::compute_saving),
+            cost_per_month: bill.as_ref().and_then(|it| it.cost_after),
+            missing_prices: bill.map_or(0, |it| it.missing_prices.len()),
         }
     }
 
@@ -248,14 +274,4 @@ impl Forecast<'_> {
             notes: scan.notes,
         }
     }
-}
-
-/// `None` without any price.
-fn compute_saving(prices: Prices, per_month: TrafficVolume, nodes: u64) -> Option<f64> {
-    let amounts = [
-        prices.per_gb.map(|price| price * per_month.bytes / 1e9),
-        prices.per_million_requests.map(|price| price * per_month.requests / 1e6),
-        prices.per_node_month.map(|price| -price * nodes as f64),
-    ];
-    amounts.into_iter().flatten().reduce(|sum, amount| sum + amount)
 }

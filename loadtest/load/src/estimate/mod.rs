@@ -7,12 +7,15 @@
 //! | `key_sample`, `queries`, `volume` | PURE: what that pass keeps, in bounded memory |
 //! | `model`, `disk` | PURE: a cluster with the nodes' eviction policy |
 //! | `offsets` | PURE: the error that guessed offsets of ranges may cause |
+//! | `bill`, `bill_sheet` | PURE: what a month costs, today and with the cluster |
 //! | `forecast` | runs the model for each size |
 //! | `document`, `caveats`, `sheet` | PURE: the report |
 //!
 //! Invariant: a report has no URL, host or value of a query parameter.
 //! `loadtest/tests/integration/calibration.rs` compares the estimate with real clusters.
 
+mod bill;
+mod bill_sheet;
 mod caveats;
 mod disk;
 mod document;

@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use serde_json::json;
 
+use super::bill_sheet::show_money;
 use super::document::{ClusterEstimate, EstimateReport};
 use super::rules::OriginCause;
 use crate::report::charts::{Axis, Scale, SeriesChart};
 use crate::report::csv;
 use crate::report::sheet::{ReportSection, SectionVisibility, Sheet};
 use crate::scenario::estimate::LIFETIMES_MAX;
-use crate::units::{show_bytes, show_counted, show_duration, show_number, show_period};
+use crate::units::{show_bytes, show_counted, show_duration, show_period};
 
 /// The CSS class of each lifetime's curve.
 const CURVE_CLASSES: [&str; LIFETIMES_MAX] = ["p999", "p50", "p99", "peer"];
@@ -38,13 +39,12 @@ impl EstimateReport {
             ("offload by bytes", show_pct(recommended.offload.bytes_pct)),
             ("disk of the cluster", show_bytes(recommended.disk_bytes)),
         ];
-        sheet
-            .tiles
-            .extend(recommended.saving_per_month.map(|it| ("saved per month", show_money(it))));
+        sheet.tiles.extend(self.build_bill_tile());
         let caveats = self.caveats.iter().map(|it| format!("- {it}"));
         sheet.sections = vec![
             self.draw_curves(),
             self.tabulate_sizes(),
+            self.tabulate_bill(),
             self.tabulate_peaks(),
             self.tabulate_limits(),
             self.tabulate_parameters(),
@@ -59,7 +59,7 @@ impl EstimateReport {
     /// One line per size and lifetime.
     pub fn csv(&self) -> String {
         let columns = "disk_bytes,nodes,lifetime_s,offload.requests_pct,offload.bytes_pct,\
-             offload_if_changed_pct,saving_per_month";
+             offload_if_changed_pct,saving_per_month,cost_per_month,missing_prices";
         csv::format_rows(columns, &self.clusters.iter().map(|it| json!(it)).collect::<Vec<_>>())
     }
 
@@ -88,19 +88,7 @@ impl EstimateReport {
                 show_pct(it.bytes_pct)
             )
         }));
-        let nodes = if self.prices.per_node_month.is_some() { "after" } else { "before" };
-        findings.push(match cluster.saving_per_month {
-            Some(saving) if saving < 0.0 => {
-                format!("It would cost {} per month more than it saves.", show_money(-saving))
-            }
-            Some(saving) => format!(
-                "It would save {} per month, {nodes} the cost of its nodes.",
-                show_money(saving)
-            ),
-            None if self.log.period_s.is_none() => return findings,
-            None => "For the saving per month, add --price-gb, --price-requests and --price-node."
-                .into(),
-        });
+        findings.extend(self.list_bill_findings());
         findings
     }
 
@@ -149,7 +137,7 @@ impl EstimateReport {
         heading.extend(
             self.name_lifetimes().iter().map(|it| format!("requests {it}").trim().to_owned()),
         );
-        heading.extend(self.recommended.saving_per_month.map(|_| "saved per month".to_owned()));
+        heading.extend(self.recommended.saving_per_month.map(|_| self.name_saving().to_owned()));
         let rows = self.group_by_size().filter_map(|all| {
             let main = all.iter().find(|it| it.lifetime_s == self.recommended.lifetime_s)?;
             let mut row = vec![
@@ -218,10 +206,6 @@ impl EstimateReport {
 
 fn show_pct(pct: f64) -> String {
     format!("{pct:.1} %")
-}
-
-fn show_money(amount: f64) -> String {
-    format!("{}{}", if amount < 0.0 { "-" } else { "" }, show_number(amount.abs()))
 }
 
 fn show_lifetime(seconds: u64) -> String {

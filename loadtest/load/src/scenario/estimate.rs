@@ -3,13 +3,12 @@
 use std::{path::PathBuf, time::Duration};
 
 use clap::Args;
-use schemars::JsonSchema;
-use serde::Serialize;
 use shoal_node::store::BUDGET_BYTES_MIN;
 
 use super::UsageError;
 use super::outputs::OutputArgs;
-use super::values::{real, size, time, whole};
+use super::prices::{Placement, Prices};
+use super::values::{size, time, whole};
 use crate::workload::trace::FieldName;
 
 /// Most lifetimes that one estimate compares.
@@ -19,7 +18,6 @@ const DISKS_MAX: usize = 32;
 const DISK_BYTES_MAX: u64 = 1 << 60;
 const NODES_MAX: u64 = 10_000;
 const LIFETIME_MAX: Duration = Duration::from_secs(3650 * 86_400);
-const PRICE_MAX: f64 = 1e9;
 /// How an estimate begins as HTML, JSON and CSV.
 const ESTIMATE_STARTS: [&str; 3] =
     ["<!doctype html>", "{\n  \"report_version\"", "disk_bytes,nodes,"];
@@ -62,27 +60,15 @@ pub struct EstimateArgs {
     #[arg(long, value_name = "SIZE", default_value = "1TiB")]
     #[arg(value_parser = size(BUDGET_BYTES_MIN..=DISK_BYTES_MAX))]
     pub node_disk: u64,
+    /// Where the cluster stands.
+    #[command(flatten)]
+    pub placement: Placement,
     /// What traffic and nodes cost.
     #[command(flatten)]
     pub prices: Prices,
     /// Where the report goes.
     #[command(flatten)]
     pub outputs: OutputArgs,
-}
-
-/// Prices in any one currency.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Args, Serialize, JsonSchema)]
-#[command(next_help_heading = "Prices, in any one currency")]
-pub struct Prices {
-    /// The price per GB (10^9 bytes) that the origin or CDN sends.
-    #[arg(long = "price-gb", value_name = "PRICE", value_parser = real(0.0..=PRICE_MAX))]
-    pub per_gb: Option<f64>,
-    /// The price per million requests to the origin or CDN.
-    #[arg(long = "price-requests", value_name = "PRICE", value_parser = real(0.0..=PRICE_MAX))]
-    pub per_million_requests: Option<f64>,
-    /// The price of a node per month, with its disk and its traffic.
-    #[arg(long = "price-node", value_name = "PRICE", value_parser = real(0.0..=PRICE_MAX))]
-    pub per_node_month: Option<f64>,
 }
 
 impl EstimateArgs {
@@ -94,6 +80,7 @@ impl EstimateArgs {
         let limit = |flag: &str, count: usize, max: usize| {
             (count > max, format!("--{flag}: {count} values; give at most {max}"))
         };
+        self.prices.check(self.placement)?;
         let has_fraction = self.lifetimes.iter().any(|it| it.subsec_nanos() > 0);
         UsageError::check([
             limit("lifetime", self.lifetimes.len(), LIFETIMES_MAX),

@@ -8,6 +8,7 @@ pub(crate) mod headers;
 pub mod load;
 pub mod outputs;
 pub mod play;
+pub mod prices;
 pub mod run;
 pub(crate) mod shape;
 pub mod sizes;
