@@ -8,7 +8,7 @@ SHELL := bash
 CARGO = . ci/env.sh && cargo
 WORKSPACE = --workspace --all-targets --locked
 
-.PHONY: help deps build man run demo test charts live clients packages images e2e conformance sim model survival fmt lint docs pictures
+.PHONY: help deps build man run estimate demo test charts live clients packages images e2e conformance sim model survival fmt lint docs pictures
 
 help: ## Show this list
 	@sed -nE 's/^([a-z0-9-]+):.*## (.*)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 24
@@ -33,6 +33,12 @@ run: ## Build one program, and run a local cluster under gentle load until Ctrl-
 	@. ci/env.sh && cargo build --locked --profile quick -p shoal-node --bin shoal \
 		$${ROCKSDB_LIB_DIR:+--no-default-features}
 	@. ci/env.sh && deploy/demo/run.sh
+
+# LOG names files or folders. FLAGS="--html estimate.html" passes flags; FLAGS=--help lists them.
+estimate: ## Build only the estimate, and run it on your access logs: LOG=/var/log/nginx
+	@$(if $(LOG)$(FLAGS),,$(error name your access logs, as in: make estimate LOG=/var/log/nginx))
+	@ci/deps.sh estimate >&2 </dev/null
+	@$(CARGO) run --locked --profile estimate -p shoal-load --no-default-features -- estimate $(LOG) $(FLAGS)
 
 demo: build ## Kill the leader and a node under load, and judge the result
 	@. ci/env.sh && deploy/demo/demo.sh

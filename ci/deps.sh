@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs what a build and its tests need on Debian and Ubuntu; does nothing when all is there.
-# `ci/deps.sh run` installs what a build needs alone.
+# `ci/deps.sh run` installs what a build needs alone, `ci/deps.sh estimate` only a C compiler.
 # `ci/deps.sh charts` adds what looks at charts and manifests, `ci/deps.sh e2e` what a Kubernetes
 # cluster of real pods needs, `ci/deps.sh swarm` what `shoal-loadtest swarm --against aria2` runs,
 # `ci/deps.sh http` what the edge is measured beside and with, `ci/deps.sh clients` clients and servers of
@@ -37,17 +37,22 @@ has_rocksdb() {
         compgen -G "${XDG_CACHE_HOME:-$HOME/.cache}/shoal/rocksdb-*/librocksdb.so" >/dev/null
 }
 
-need g++ g++
-if [ "${TARGET:-}" = aarch64-unknown-linux-gnu ] && [ "$(uname -m)" != aarch64 ]; then
-    need aarch64-linux-gnu-g++ g++-aarch64-linux-gnu
-    need qemu-aarch64-static qemu-user-static
+if wants estimate; then
+    need cc gcc
+    [ -e /usr/include/stdio.h ] || packages+=(libc6-dev)
+else
+    need g++ g++
+    if [ "${TARGET:-}" = aarch64-unknown-linux-gnu ] && [ "$(uname -m)" != aarch64 ]; then
+        need aarch64-linux-gnu-g++ g++-aarch64-linux-gnu
+        need qemu-aarch64-static qemu-user-static
+    fi
+    need make make
+    need pkg-config pkg-config
+    need jq jq
+    has_libclang || packages+=(libclang-dev)
+    has_rocksdb || need mvn maven
 fi
-need make make
-need pkg-config pkg-config
-need jq jq
-has_libclang || packages+=(libclang-dev)
-has_rocksdb || need mvn maven
-if ! wants run; then
+if ! wants run && ! wants estimate; then
     need ccache ccache
     need curl curl
     need ip iproute2
@@ -168,4 +173,4 @@ if [ -n "${TARGET:-}" ] && command -v rustup >/dev/null 2>&1; then
 fi
 
 # The script itself reports why RocksDB has to be compiled after all.
-[ -n "${ROCKSDB_COMPILE:-}" ] || "$(dirname "${BASH_SOURCE[0]}")/rocksdb.sh" || true
+wants estimate || [ -n "${ROCKSDB_COMPILE:-}" ] || "$(dirname "${BASH_SOURCE[0]}")/rocksdb.sh" || true

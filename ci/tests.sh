@@ -87,6 +87,15 @@ simulate() {
     programs shoal_tier "$long" "$simulation"
 }
 
+# `make estimate` builds neither the node nor RocksDB, and its program works. No other step has its features.
+test_estimate() {
+    local crates
+    crates=$(cargo tree --locked -p shoal-load --no-default-features --edges normal,build --prefix none) &&
+        ! grep -E '^(librocksdb-sys|shoal-(node|tier|store|edge|bench)) ' <<<"$crates" &&
+        printf 'a,100,0\na,100,60\n' | make --silent estimate LOG=- FLAGS=--json |
+        jq --exit-status '.recommended.offload.bytes_pct == 50'
+}
+
 check_deployment() {
     renice -n 19 -p "$BASHPID" >/dev/null
     step images deploy/images/check.sh
@@ -95,6 +104,7 @@ check_deployment() {
     step "faults in charts" deploy/check-test.sh
     step dependencies ci/deny.sh licenses bans sources
     step scripts ci/lint-scripts.sh
+    step "make estimate" test_estimate
 }
 
 # Each of these keeps two cores busy, so one follows the other.

@@ -2,18 +2,16 @@
 mod play;
 mod run;
 
-use std::io::{Write, stderr};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use shoal_bench::runner;
 use shoal_bench::transfer;
-use shoal_load::output::{self, EXIT_FAILED, EXIT_USAGE, print};
-use shoal_load::scenario::estimate::EstimateArgs;
-use shoal_load::scenario::{OriginScenario, UsageError};
-use shoal_load::units::{error_chain, show_bytes};
-use shoal_load::{driver, estimate};
+use shoal_load::driver;
+use shoal_load::output::{self, print};
+use shoal_load::scenario::OriginScenario;
+use shoal_load::units::show_bytes;
 use shoal_node::{cli::pages, signals::Signals, tasks::Tasks};
 use shoal_origin::origin::DemoOriginServer;
 
@@ -24,7 +22,7 @@ use crate::cli::{self, ObjectsArgs, ServeOriginArgs};
 pub async fn execute(command: LoadtestCommand) -> ExitCode {
     let done = |()| ExitCode::SUCCESS;
     let result = match command {
-        LoadtestCommand::Estimate(args) => write_estimate(&args).map(done),
+        LoadtestCommand::Estimate(args) => output::write_estimate(&args).map(done),
         LoadtestCommand::Origin(args) => serve_origin(&args).await.map(done),
         LoadtestCommand::Objects(args) => write_objects(&args).map(done),
         LoadtestCommand::Run(scenario) => run::run(*scenario).await,
@@ -46,21 +44,7 @@ pub async fn execute(command: LoadtestCommand) -> ExitCode {
         }
         LoadtestCommand::TransferEnd(args) => run_transfer_end(&args).await.map(done),
     };
-    result.unwrap_or_else(|error| {
-        let is_usage = error.is::<UsageError>();
-        let help = if is_usage { "\n\nFor more information, try '--help'." } else { "" };
-        // A failure to write to stderr cannot be reported.
-        drop(writeln!(stderr(), "error: {}{help}", error_chain(error.as_ref())));
-        ExitCode::from(if is_usage { EXIT_USAGE } else { EXIT_FAILED })
-    })
-}
-
-fn write_estimate(args: &EstimateArgs) -> Result<()> {
-    args.check()?;
-    output::check_replaces_only_estimates(&args.outputs)?;
-    output::check_writable(&args.outputs)?;
-    let report = estimate::estimate(args)?;
-    output::write(&args.outputs, &report, &report.sheet(), || report.csv())
+    result.unwrap_or_else(|error| output::print_error(&error))
 }
 
 async fn serve_origin(args: &ServeOriginArgs) -> Result<()> {

@@ -4,8 +4,8 @@
 use std::io::{Write, stderr};
 use std::process::ExitCode;
 
-use clap::{FromArgMatches, error::ErrorKind};
-use shoal_load::output::{EXIT_FAILED, EXIT_USAGE};
+use clap::FromArgMatches;
+use shoal_load::output::{EXIT_FAILED, print_clap_message};
 use shoal_loadtest::cli::{self, LoadtestCli};
 use shoal_loadtest::commands;
 
@@ -29,14 +29,5 @@ fn main() -> ExitCode {
             ));
             ExitCode::from(EXIT_FAILED)
         }
-    }
-}
-
-/// Prints help, the version, or what is wrong with the command line.
-fn print_clap_message(error: &clap::Error) -> ExitCode {
-    drop(error.print());
-    match error.kind() {
-        ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => ExitCode::SUCCESS,
-        _ => ExitCode::from(EXIT_USAGE),
     }
 }

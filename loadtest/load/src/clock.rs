@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use shoal_node::clock::{monotonic, since};
+use shoal_base::clock::{monotonic, since};
 use tokio::time::Instant;
 
-pub use shoal_node::clock::unix_ms as wall_unix_ms;
+pub use shoal_base::clock::unix_ms as wall_unix_ms;
 
 /// A monotonic clock that starts at zero when it is created. Copies share the same start.
 #[derive(Clone, Copy, Debug)]

@@ -20,17 +20,33 @@
 //! Invariants: only `clock` reads the time, only `tasks` starts tasks and threads (hyper starts its
 //! own connection tasks), no body is held whole in memory, and no request is sent twice except as
 //! described in `driver::clients`.
+//!
+//! The feature `cluster` has everything that contacts or starts a server. Without it, the crate builds
+//! neither the node nor RocksDB, and offers only the estimate: `make estimate` runs `src/bin/` that way.
+
+#![cfg_attr(
+    not(feature = "cluster"),
+    allow(dead_code, unused_imports, reason = "the estimate shares modules with the load test")
+)]
+
+#[cfg(feature = "cluster")]
 pub mod audit;
 pub mod clock;
+#[cfg(feature = "cluster")]
 pub mod cluster;
+#[cfg(feature = "cluster")]
 pub mod driver;
 pub mod estimate;
 pub mod output;
+#[cfg(feature = "cluster")]
 pub mod play;
+#[cfg(feature = "cluster")]
 pub mod process;
 pub mod report;
+#[cfg(feature = "cluster")]
 pub mod sample;
 pub mod scenario;
+#[cfg(feature = "cluster")]
 pub mod tasks;
 pub mod units;
 pub mod workload;

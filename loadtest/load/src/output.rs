@@ -2,13 +2,18 @@
 //! are writable.
 
 use std::fs::{File, OpenOptions};
-use std::io::{self, Read, Write, stdout};
+use std::io::{self, Read, Write, stderr, stdout};
 use std::path::Path;
+use std::process::ExitCode;
 
 use anyhow::{Context, Result, ensure};
+use clap::error::ErrorKind;
 use serde::Serialize;
 
-use crate::scenario::estimate::is_estimate;
+use crate::estimate::estimate;
+use crate::scenario::UsageError;
+use crate::scenario::estimate::{EstimateArgs, is_estimate};
+use crate::units::error_chain;
 use crate::{report::sheet::Sheet, scenario::outputs::OutputArgs};
 
 /// The exit code when a command could not run.
@@ -20,9 +25,18 @@ pub const EXIT_USAGE: u8 = 64;
 /// The bytes that are read to recognise an estimate.
 const START_BYTES: u64 = 64;
 
+/// Runs the command `estimate`, and writes its report.
+pub fn write_estimate(args: &EstimateArgs) -> Result<()> {
+    args.check()?;
+    check_replaces_only_estimates(&args.outputs)?;
+    check_writable(&args.outputs)?;
+    let report = estimate(args)?;
+    write(&args.outputs, &report, &report.sheet(), || report.csv())
+}
+
 /// Checks that the report replaces only earlier estimates. In `estimate --html *.log`, the first log
 /// becomes the value of the flag.
-pub fn check_replaces_only_estimates(outputs: &OutputArgs) -> Result<()> {
+fn check_replaces_only_estimates(outputs: &OutputArgs) -> Result<()> {
     for (flag, path) in outputs.files().filter(|(_, it)| *it != Path::new("-") && it.is_file()) {
         let mut start = Vec::new();
         File::open(path)
@@ -96,5 +110,23 @@ pub fn print(text: &str) -> Result<()> {
         // A reader that closes the pipe early, such as `head`, is not an error.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         other => other.context("standard output"),
+    }
+}
+
+/// Prints why a command could not run, and returns its exit code.
+pub fn print_error(error: &anyhow::Error) -> ExitCode {
+    let is_usage = error.is::<UsageError>();
+    let help = if is_usage { "\n\nFor more information, try '--help'." } else { "" };
+    // A failure to write to stderr cannot be reported.
+    drop(writeln!(stderr(), "error: {}{help}", error_chain(error.as_ref())));
+    ExitCode::from(if is_usage { EXIT_USAGE } else { EXIT_FAILED })
+}
+
+/// Prints help, the version, or what is wrong with the command line.
+pub fn print_clap_message(error: &clap::Error) -> ExitCode {
+    drop(error.print());
+    match error.kind() {
+        ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => ExitCode::SUCCESS,
+        _ => ExitCode::from(EXIT_USAGE),
     }
 }

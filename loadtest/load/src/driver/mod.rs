@@ -45,7 +45,7 @@ use http::HeaderMap;
 use parking_lot::Mutex;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde::{Deserialize, Serialize};
-use shoal_node::signals::Signals;
+use shoal_node::{admin::Trust, signals::Signals};
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 
@@ -59,7 +59,7 @@ use crate::origin::stats::StatsDocument;
 use crate::process::usage::{self, CpuTicks};
 use crate::sample::{FailureKind, SampleRecorder};
 use crate::scenario::headers::{read_headers, redacted_args};
-use crate::scenario::{EdgeUrl, RunScenario};
+use crate::scenario::{EdgeUrl, RunScenario, run::EdgeArgs};
 use crate::tasks::TaskGroup;
 use crate::workload::{ParsedTrace, Workload, WorkloadCatalog};
 
@@ -128,6 +128,13 @@ impl LoadOutcome {
         let recorder = &self.recorder;
         let failed = recorder.failures() - recorder.failures_of(FailureKind::Unsent);
         self.sent.saturating_sub(recorder.verified + recorder.abandoned + failed)
+    }
+}
+
+impl EdgeArgs {
+    /// The CAs to trust for admin listeners with `https://`.
+    pub fn trust(&self) -> Trust {
+        self.admin_ca.clone().map_or(Trust::System, Trust::CaFile)
     }
 }
 

@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use shoal_node::store::eviction::Policy;
+use shoal_eviction::Policy;
 
 /// What a store charges for typical headers and its own records, in bytes.
 const ENTRY_BYTES: u64 = 640;

@@ -3,7 +3,7 @@
 use std::io::{Write, stderr};
 
 use anyhow::{Context, Result, ensure};
-use shoal_node::store::BUDGET_BYTES_MIN;
+use shoal_eviction::BUDGET_BYTES_MIN;
 
 use super::bill::{MonthlyBill, MonthlyUsage};
 use super::caveats::list_caveats;

@@ -5,8 +5,9 @@ use std::path::Path;
 
 use anyhow::{Context, Result, anyhow, bail};
 use serde_json::Value;
+use shoal_base::input;
+use shoal_definition::definition;
 use shoal_http::site::{SiteConfig, Sites};
-use shoal_node::{config::definition, input};
 
 /// Largest file, in bytes.
 const FILE_BYTES_MAX: u64 = 8 << 20;

@@ -15,9 +15,9 @@ use shoal_node::admin::client::{self, ControlRequest};
 use tokio::process::Command;
 use tokio_util::sync::CancellationToken;
 
-use super::{FaultMark, ORIGIN, PlayCluster, send_signal};
+use super::{ORIGIN, PlayCluster, send_signal};
 use crate::clock::Clock;
-use crate::scenario::play::faults::{FaultKind, ScenarioFault};
+use crate::scenario::play::faults::{FaultKind, FaultMark, ScenarioFault};
 use crate::units::ms;
 
 /// Time for the load driver, which reads the edge list every 200 ms, to notice that an edge was

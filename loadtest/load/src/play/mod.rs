@@ -25,8 +25,6 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, ensure};
 use futures::future::join_all;
 use rustix::process::{Pid, Signal, kill_process};
-use schemars::JsonSchema;
-use serde::Serialize;
 use shoal_lab::NetworkLab;
 use shoal_node::admin::{Trust, gather};
 use shoal_node::files::{self, PLAIN_MODE};
@@ -48,20 +46,6 @@ const LEADER_PAUSE: Duration = Duration::from_millis(200);
 const LEADER_DEADLINE: Duration = Duration::from_secs(10);
 /// A host name that the nodes' site serves, regardless of the edges' addresses.
 const HOST: &str = "localhost";
-
-/// An injected fault and its timing.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
-#[schemars(rename = "Mark")]
-pub struct FaultMark {
-    /// Start time, relative to the start of the load.
-    pub at_ms: u64,
-    /// End time, relative to the start of the load; null for permanent or instantaneous faults.
-    pub until_ms: Option<u64>,
-    /// A description of the fault.
-    pub what: String,
-    /// True if the fault was injected; otherwise `what` gives the reason.
-    pub done: bool,
-}
 
 /// The programs that members run.
 #[derive(Clone, Copy, Debug, Default)]

@@ -4,7 +4,6 @@
 //! Invariants: when this process exits normally, no child or grandchild outlives it; no child
 //! inherits environment settings that were meant for another program.
 
-pub mod machine;
 pub mod usage;
 
 use std::ffi::OsStr;

@@ -17,11 +17,11 @@ use crate::audit::{OriginTraffic, RunEvaluation, Shortfall, ShortfallKind, Thres
 use crate::clock;
 use crate::driver::LoadOutcome;
 use crate::driver::uploads::Uploads;
-use crate::play::FaultMark;
 use crate::sample::{
     FailureKind, LatencyHistogram, RequestCounts, RequestKind, SecondTotals, Times,
 };
 use crate::scenario::RunScenario;
+use crate::scenario::play::faults::FaultMark;
 use crate::units::ms;
 
 /// Increment this when a key is removed or changes its meaning.

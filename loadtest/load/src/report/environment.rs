@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::process::machine::{self, Machine};
+use super::machine::{self, Machine};
 use crate::scenario::headers::redacted_args;
 
 /// Detected from the panic strategy, because only the release profile aborts on a panic. Debug

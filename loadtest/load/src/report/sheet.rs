@@ -3,7 +3,7 @@
 
 use serde::Serialize;
 use serde_json::Value;
-use shoal_node::text::table::{Align, Table};
+use shoal_base::text::table::{Align, Table};
 
 use super::charts::{self, Bar};
 use super::environment::Environment;

@@ -3,7 +3,7 @@
 use std::{path::PathBuf, time::Duration};
 
 use clap::Args;
-use shoal_node::store::BUDGET_BYTES_MIN;
+use shoal_eviction::BUDGET_BYTES_MIN;
 
 use super::UsageError;
 use super::outputs::OutputArgs;

@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use http::{HeaderMap, HeaderName, HeaderValue};
-use shoal_node::input;
+use shoal_base::input;
 
 use super::UsageError;
 

@@ -5,7 +5,7 @@ use std::{collections::HashSet, path::PathBuf, time::Duration};
 use clap::Args;
 use schemars::JsonSchema;
 use serde::Serialize;
-use shoal_node::{admin::Trust, secrets::SecretFile};
+use shoal_base::secrets::SecretFile;
 
 use super::load::{LoadArgs, Share};
 use super::outputs::OutputArgs;
@@ -287,11 +287,6 @@ fn needs_origin(flag: &str) -> String {
 }
 
 impl EdgeArgs {
-    /// The CAs to trust for admin listeners with `https://`.
-    pub fn trust(&self) -> Trust {
-        self.admin_ca.clone().map_or(Trust::System, Trust::CaFile)
-    }
-
     /// Fills in derived defaults and rejects conflicting flags.
     pub fn check(&mut self) -> Result<(), UsageError> {
         if let Some(ca) = &self.admin_ca {

@@ -10,7 +10,7 @@ use self::frame::{
     LEFT, PlotArea, RIGHT, TOP, WIDTH, format_axis_value, label, line, open_svg, rect, stroke,
 };
 use super::html::{anchor_id, escape};
-use crate::play::FaultMark;
+use crate::scenario::play::faults::FaultMark;
 
 /// Heights of a time chart and of a percentile chart.
 const HEIGHTS: (f64, f64) = (190.0, 360.0);

@@ -2,6 +2,8 @@
 
 use std::{fmt, ops::RangeInclusive, time::Duration};
 
+use schemars::JsonSchema;
+use serde::Serialize;
 use shoal_proto::units;
 use strum::{EnumString, IntoStaticStr, VariantNames};
 use toml::{Table, Value};
@@ -80,6 +82,20 @@ pub struct ScenarioFault {
     pub share_pct: u64,
     /// The size of the disk that fills up.
     pub disk_bytes: u64,
+}
+
+/// An injected fault and its timing.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+#[schemars(rename = "Mark")]
+pub struct FaultMark {
+    /// Start time, relative to the start of the load.
+    pub at_ms: u64,
+    /// End time, relative to the start of the load; null for permanent or instantaneous faults.
+    pub until_ms: Option<u64>,
+    /// A description of the fault.
+    pub what: String,
+    /// True if the fault was injected; otherwise `what` gives the reason.
+    pub done: bool,
 }
 
 impl ScenarioFault {

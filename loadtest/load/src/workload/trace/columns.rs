@@ -5,7 +5,7 @@ use std::{borrow::Cow, iter};
 
 use anyhow::{Context, Result};
 use memchr::memchr;
-use shoal_node::text::units::parse_size;
+use shoal_base::text::units::parse_size;
 
 use super::fields::{FieldName, FieldValues, LogField};
 use super::time::TimestampUnit;

@@ -6,7 +6,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{BufRead, Read};
 
 use anyhow::{Result, anyhow};
-use shoal_node::input;
+use shoal_base::input;
 
 use crate::scenario::estimate::is_estimate;
 
