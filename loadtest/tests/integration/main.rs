@@ -6,6 +6,7 @@ mod calibration;
 mod documented;
 mod edges;
 mod estimate;
+mod estimate_logs;
 mod faults;
 mod http;
 mod index;

@@ -41,8 +41,14 @@ fn run(args: &PolicyScenario) -> Result<PolicyResults> {
     }
     let path = args.trace.as_ref().context("give --trace or --workload")?;
     let name = path.display().to_string();
-    let trace =
-        trace::read_path(path, TraceOptions { fields: &args.fields, ..TraceOptions::default() });
+    let trace = trace::read_path(
+        path,
+        TraceOptions {
+            fields: &args.fields,
+            formats: args.log_format.as_ref(),
+            ..TraceOptions::default()
+        },
+    );
     let trace = trace.with_context(|| format!("--trace {name}"))?.with_ranges_as_objects();
     trace.print_notes(path);
     let shape = summarize(&trace.requests).with_sent_bytes(trace.sent_bytes());

@@ -11,7 +11,7 @@ use shoal_load::report::sheet::{ReportSection, Sheet};
 use shoal_load::scenario::UsageError;
 use shoal_load::tasks::run_blocking;
 use shoal_load::units::{parse_size, show_bytes, show_count, show_number};
-use shoal_load::workload::trace::FieldName;
+use shoal_load::workload::trace::{FieldName, LogFormats};
 use tokio_util::sync::CancellationToken;
 
 use super::{PolicyResults, replay::PolicyMisses, workloads::PolicyWorkload};
@@ -45,6 +45,10 @@ pub struct PolicyScenario {
     #[arg(long = "field", value_name = "FIELD=NAME")]
     #[serde(skip)]
     pub fields: Vec<FieldName>,
+    /// nginx's log_format or Apache's LogFormat that wrote the log, or @FILE with a configuration.
+    #[arg(long, value_name = "FORMAT")]
+    #[serde(skip)]
+    pub log_format: Option<LogFormats>,
     /// The cache's size, or its percentage of the trace's unique bytes such as 1%; may be repeated.
     #[arg(long, value_name = "BYTES", required = true, value_delimiter = ',')]
     #[schemars(with = "Vec<String>")]

@@ -24,6 +24,7 @@ pub(super) fn read_inputs(
     }
     let options = TraceOptions {
         fields: &load.fields,
+        formats: load.log_format.as_ref(),
         times: TableTimes::Ordered,
         keeps_urls: load.real_paths,
     };

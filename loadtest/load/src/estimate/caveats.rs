@@ -1,8 +1,10 @@
-//! The sentences about what a log cannot tell (PURE).
+//! The warnings about what a log cannot tell, even if it is read correctly (PURE).
 
 use super::document::EstimateReport;
 use super::offsets::OffsetMargin;
+use super::rules::OriginCause;
 use super::survey::LogSurvey;
+use super::warnings::{EstimateWarning, WarningKind};
 use crate::units::{show_counted, show_period};
 
 /// A shorter log misses the weekly pattern of its traffic. A week's log has a little less than 7 days.
@@ -16,84 +18,108 @@ pub(super) fn list_caveats(
     report: &EstimateReport,
     survey: &LogSurvey,
     margin: OffsetMargin,
-) -> Vec<String> {
-    let mut caveats = vec![
-        "Which responses are private or vary by a header. Successful responses count as shared, \
-         unless a logged Cache-Control or a rule in --site says otherwise."
-            .to_owned(),
-    ];
+) -> Vec<EstimateWarning> {
+    let mut caveats = vec![EstimateWarning::new(
+        WarningKind::Privacy,
+        None,
+        "A log does not show which responses are private or vary by a header. Successful responses \
+         count as shared, unless a logged Cache-Control or a rule in --site says otherwise.",
+    )];
+    caveats.extend(describe_lifetimes(report));
     let cluster = &report.recommended;
-    if cluster.lifetime_s.is_some() {
-        caveats.push(
-            "How long responses stay fresh. The lifetimes above are assumed where neither the log \
-             nor --site has one."
-                .to_owned(),
-        );
-    }
     if cluster.offload_if_changed_pct < cluster.offload.bytes_pct {
-        caveats.push(format!(
-            "Whether content changes. An expired response is assumed to cost only a 304. If each \
-             is sent again, the offload of bytes is {:.1} %.",
+        let text = format!(
+            "Content is assumed not to change, so an expired response costs only a 304. If each is \
+             sent again, the offload of bytes is {:.1} %.",
             cluster.offload_if_changed_pct
-        ));
+        );
+        let effect_pct = cluster.offload.bytes_pct - cluster.offload_if_changed_pct;
+        caveats.push(EstimateWarning::new(WarningKind::Freshness, Some(effect_pct), text));
     }
     if survey.rules.has_authorized_site {
-        caveats.push(
-            "Who the clients are. Where the origin authorises each client, every request counts as \
-             one to the origin, although nodes remember permissions.".to_owned(),
-        );
+        let text = "A log does not show who the clients are. Where the origin authorises each client, \
+             every request counts as one to the origin, although nodes remember permissions.";
+        caveats.push(EstimateWarning::new(WarningKind::Privacy, None, text));
     }
     if survey.rules.has_unstripped_query {
-        caveats.push(
-            "Whether the origin needs the parameters that the key drops or sorts. If a key's first \
+        let text = "The origin may need the parameters that the key drops or sorts. If a key's first \
              request has another query than the key, a node passes it on, and only the next miss is \
-             stored. The estimate omits this extra fetch per key; key.strip = true avoids it."
-                .to_owned(),
-        );
+             stored. The estimate omits this extra fetch per key; key.strip = true avoids it.";
+        caveats.push(EstimateWarning::new(WarningKind::Query, find_first_pct(report), text));
     }
     caveats.extend(describe_margin(margin));
     caveats.extend(describe_period(report, survey));
     let error = report.sampling_error;
     if report.log.sampled_pct < 100.0 {
-        let is_large = error.requests_pct.max(error.bytes_pct) > ERROR_NOTABLE_POINTS;
-        caveats.push(format!(
+        let is_large = error.max_pct() > ERROR_NOTABLE_POINTS;
+        let text = format!(
             "Only {:.2} % of the objects were simulated. That may shift the offload by {:.1} points \
              for requests and {:.1} for bytes, and it overstates the peak with Shoal.{}",
             report.log.sampled_pct,
             error.requests_pct,
             error.bytes_pct,
             if is_large { " A shorter log gives a more precise result." } else { "" }
-        ));
+        );
+        caveats.push(EstimateWarning::new(WarningKind::Sampling, Some(error.max_pct()), text));
     }
     caveats
 }
 
-fn describe_margin(margin: OffsetMargin) -> Option<String> {
-    let OffsetMargin { lower_points, higher_points } = margin;
-    (lower_points.max(higher_points) >= MARGIN_NOTABLE_POINTS).then(|| {
-        format!(
-            "Where ranges start. The offload of bytes is about {lower_points:.1} points lower if no \
-             ranges overlap, and {higher_points:.1} points higher if all do. Log Content-Range (in \
-             nginx, $sent_http_content_range in a JSON log)."
-        )
-    })
+/// The share of first requests.
+fn find_first_pct(report: &EstimateReport) -> Option<f64> {
+    let first = report.limits.iter().find(|it| it.cause == OriginCause::FirstRequest)?;
+    Some(first.share.max_pct())
 }
 
-fn describe_period(report: &EstimateReport, survey: &LogSurvey) -> Option<String> {
-    match report.log.period_s {
-        None => Some(
-            "When requests came. Without different times nothing expires, and peaks and savings are \
-             unknown; --field time=NAME names the time.".to_owned(),
+fn describe_lifetimes(report: &EstimateReport) -> Option<EstimateWarning> {
+    let cluster = &report.recommended;
+    let lifetime_s = cluster.lifetime_s?;
+    let others = report.clusters.iter().filter(|it| it.disk_bytes == cluster.disk_bytes);
+    let shifts = others
+        .filter(|it| it.lifetime_s != Some(lifetime_s))
+        .map(|it| (it.offload.requests_pct - cluster.offload.requests_pct).abs());
+    let text = "Lifetimes are assumed where neither the log nor --site has one. Give yours with \
+         --lifetime.";
+    Some(EstimateWarning::new(WarningKind::Freshness, shifts.reduce(f64::max), text))
+}
+
+fn describe_margin(margin: OffsetMargin) -> Option<EstimateWarning> {
+    let OffsetMargin { lower_points, higher_points } = margin;
+    let effect_pct = lower_points.max(higher_points);
+    let text = format!(
+        "The offsets of ranges are guessed. The offload of bytes is about {lower_points:.1} points \
+         lower if no ranges overlap, and {higher_points:.1} points higher if all do. Log \
+         Content-Range (in nginx, $sent_http_content_range)."
+    );
+    (effect_pct >= MARGIN_NOTABLE_POINTS)
+        .then(|| EstimateWarning::new(WarningKind::Ranges, Some(effect_pct), text))
+}
+
+fn describe_period(report: &EstimateReport, survey: &LogSurvey) -> Option<EstimateWarning> {
+    let (effect_pct, text) = match report.log.period_s {
+        None => (
+            Some(report.recommended.offload.max_pct()),
+            "Without different times nothing expires, and peaks and savings are unknown; \
+             --field time=NAME names the time."
+                .to_owned(),
         ),
-        Some(_) if survey.untimed > 0 => Some(format!(
-            "The time of {}. Expiry, peaks and savings are less exact.",
-            show_counted(survey.untimed, "request")
-        )),
-        Some(period_s) if period_s < PERIOD_ENOUGH_S => Some(format!(
-            "What happens after {}. In so short a log, first requests weigh too much, and the disk \
-             looks too small. Use a week or more.",
-            show_period(period_s)
-        )),
-        Some(_) => None,
-    }
+        Some(_) if survey.untimed > 0 => (
+            Some(100.0 * survey.untimed as f64 / survey.total.requests),
+            format!(
+                "The log lacks the time of {}. Expiry, peaks and savings are less exact.",
+                show_counted(survey.untimed, "request")
+            ),
+        ),
+        // A longer log may turn first requests into hits, but less so the nearer this one is to a week.
+        Some(period_s) if period_s < PERIOD_ENOUGH_S => (
+            find_first_pct(report).map(|pct| pct * (1.0 - period_s / PERIOD_ENOUGH_S)),
+            format!(
+                "The log covers {}. In so short a log, first requests weigh too much, and the disk \
+                 looks too small. Use a week or more.",
+                show_period(period_s)
+            ),
+        ),
+        Some(_) => return None,
+    };
+    Some(EstimateWarning::new(WarningKind::Time, effect_pct, text))
 }

@@ -6,8 +6,10 @@ use serde::Serialize;
 use super::queries::SplittingParameter;
 use super::rules::OriginCause;
 use super::volume::TrafficShare;
+use super::warnings::EstimateWarning;
 use crate::report::environment::Environment;
 use crate::scenario::estimate::Prices;
+use crate::workload::trace::LogReading;
 
 /// Increment this when a key is removed or changes its meaning.
 pub(super) const REPORT_VERSION: u32 = 1;
@@ -23,6 +25,8 @@ pub struct EstimateReport {
     pub(super) made_at_unix_ms: u64,
     /// The machine and the command line.
     pub(super) environment: Environment,
+    /// All that was assumed or looks implausible, the largest effect first.
+    pub(super) warnings: Vec<EstimateWarning>,
     /// What the log contains.
     pub(super) log: LogTotals,
     /// The given prices.
@@ -44,7 +48,7 @@ pub struct EstimateReport {
     pub(super) limits: Vec<OffloadLimit>,
     /// Query parameters that multiply cache keys.
     pub(super) parameters: Vec<SplittingParameter>,
-    /// What the log cannot tell, and what was assumed instead.
+    /// What the log cannot tell, and what was assumed instead. `warnings` has these texts too.
     pub(super) caveats: Vec<String>,
 }
 
@@ -53,12 +57,16 @@ pub struct EstimateReport {
 pub(super) struct LogTotals {
     /// The detected formats.
     pub(super) formats: Vec<&'static str>,
+    /// How the files were read: up to eight combinations of a format and its fields.
+    pub(super) readings: Vec<LogReading>,
     /// Files, including skipped ones.
     pub(super) files: u64,
     /// Files of an unknown format.
     pub(super) skipped_files: u64,
     /// Lines that are no requests in their file's format.
     pub(super) skipped_lines: u64,
+    /// Lines that a CDN marks as its own requests. No other figure includes them.
+    pub(super) own_requests: u64,
     /// Requests of all methods and statuses.
     pub(super) requests: u64,
     /// The logged bytes of their responses.

@@ -9,12 +9,14 @@ use super::caveats::list_caveats;
 use super::document::{
     ClusterEstimate, EstimateReport, LogTotals, OffloadLimit, OriginPeaks, PeakRate, REPORT_VERSION,
 };
+use super::doubts::list_doubts;
 use super::key_sample::KeySample;
 use super::model::{ClusterModel, OriginCost};
 use super::offsets::OffsetMargin;
 use super::rules::OriginCause;
 use super::survey::LogSurvey;
 use super::volume::{MINUTE_MS, MinuteVolumes, TrafficShare, TrafficVolume};
+use super::warnings::sort_warnings;
 use crate::clock;
 use crate::report::environment::Environment;
 use crate::scenario::estimate::{EstimateArgs, LIFETIMES_MAX, Prices};
@@ -96,7 +98,8 @@ pub(super) fn build_report(
         tool_version: env!("CARGO_PKG_VERSION"),
         made_at_unix_ms: clock::wall_unix_ms(),
         environment: Environment::current(),
-        log: forecast.summarize_log(scan),
+        warnings: Vec::new(),
+        log: forecast.summarize_log(&scan),
         prices: args.prices,
         clusters,
         recommended: forecast.evaluate(*disk_bytes, totals, 0),
@@ -108,7 +111,9 @@ pub(super) fn build_report(
         parameters: survey.rules.queries.find_splitting(survey.total.requests),
         caveats: Vec::new(),
     };
-    report.caveats = list_caveats(&report, &survey, margin);
+    let caveats = list_caveats(&report, &survey, margin);
+    report.caveats = caveats.iter().map(|it| it.text.clone()).collect();
+    report.warnings = sort_warnings([list_doubts(&report, &survey, &scan), caveats].concat());
     Ok(report)
 }
 
@@ -232,20 +237,22 @@ impl Forecast<'_> {
         limits
     }
 
-    fn summarize_log(&self, scan: ScanSummary) -> LogTotals {
+    fn summarize_log(&self, scan: &ScanSummary) -> LogTotals {
         let sample = &self.survey.sample;
         LogTotals {
-            formats: scan.formats.into_iter().collect(),
+            formats: scan.formats.iter().copied().collect(),
+            readings: scan.readings.clone(),
             files: scan.files,
             skipped_files: scan.skipped_files,
             skipped_lines: scan.skipped_lines,
+            own_requests: scan.own_requests,
             requests: scan.requests,
             bytes: self.survey.total.bytes as u64,
             period_s: self.survey.period_s(),
             objects: (sample.objects as f64 / sample.share()) as u64,
             content_bytes: self.unlimited.stored_bytes,
             sampled_pct: 100.0 * sample.share(),
-            notes: scan.notes,
+            notes: scan.notes.texts.clone(),
         }
     }
 }

@@ -7,8 +7,12 @@
 
 use shoal_http::caching::parts::PART_BYTES;
 
+use super::lengths::separate_versions;
 use super::offsets::GuessedObject;
-use super::rules::CacheTerms;
+use super::rules::{CacheTerms, hash_stably};
+use super::series::{SeriesSites, has_several_series};
+use super::symptoms::KeySymptoms;
+use super::volume::TrafficVolume;
 use crate::workload::trace::{LoggedKind, LoggedResponse, place_responses};
 
 /// Most runs in memory, at about 90 bytes each.
@@ -30,8 +34,13 @@ pub(super) struct RequestRun {
 }
 
 impl RequestRun {
+    /// The logged traffic of the run's requests.
+    pub(super) fn sum(&self) -> TrafficVolume {
+        TrafficVolume::new(1, self.response.bytes).scale(self.count.into())
+    }
+
     /// Equal for runs that may merge.
-    fn identify_content(&self) -> (u64, LoggedKind, u64) {
+    fn identify_content(&self) -> (u64, u16, LoggedKind, u64) {
         let (kind, detail) = match self.response.kind {
             LoggedKind::Whole | LoggedKind::NotModified => (LoggedKind::Whole, 0),
             LoggedKind::Head => (LoggedKind::Head, 0),
@@ -41,7 +50,7 @@ impl RequestRun {
             ),
             unplaced @ LoggedKind::UnplacedRange { .. } => (unplaced, self.position.into()),
         };
-        (self.terms.key, kind, detail)
+        (self.terms.key, self.terms.series, kind, detail)
     }
 }
 
@@ -55,11 +64,20 @@ pub(super) struct KeySample {
     pub(super) objects: usize,
     /// The objects with guessed offsets, after [`KeySample::finish`].
     pub(super) guessed: Vec<GuessedObject>,
+    /// What looks strange, after [`KeySample::finish`].
+    pub(super) symptoms: KeySymptoms,
 }
 
 impl KeySample {
     pub(super) fn new(runs_max: usize) -> Self {
-        Self { runs: Vec::new(), runs_max, key_max: u64::MAX, objects: 0, guessed: Vec::new() }
+        Self {
+            runs: Vec::new(),
+            runs_max,
+            key_max: u64::MAX,
+            objects: 0,
+            guessed: Vec::new(),
+            symptoms: KeySymptoms::default(),
+        }
     }
 
     /// The share of all keys that the sample covers, up to 1.
@@ -95,7 +113,7 @@ impl KeySample {
 
     /// Infers sizes and offsets, replaces keys by numbers from 0, and sorts the runs by time.
     pub(super) fn finish(&mut self) {
-        self.runs.sort_by_key(|run| (run.terms.key, run.first_ms, run.position));
+        self.separate_objects();
         for runs in self.runs.chunk_by_mut(|one, next| one.terms.key == next.terms.key) {
             self.guessed.extend(GuessedObject::measure(self.objects, runs));
             place_responses(runs, |run| &mut run.response);
@@ -103,6 +121,29 @@ impl KeySample {
             self.objects += 1;
         }
         self.runs.sort_unstable_by_key(|run| (run.first_ms, run.position));
+    }
+
+    /// Gives different sites and versions different keys, and leaves the runs of each key together,
+    /// sorted by time.
+    fn separate_objects(&mut self) {
+        let order = |run: &RequestRun| (run.terms.key, run.first_ms, run.position);
+        let has_same_key = |one: &RequestRun, next: &RequestRun| one.terms.key == next.terms.key;
+        self.runs.sort_by_key(order);
+        let sites = SeriesSites::infer(&self.runs);
+        for runs in self.runs.chunk_by_mut(has_same_key) {
+            self.symptoms.add_path(runs, &sites);
+            if has_several_series(runs) {
+                for RequestRun { terms, .. } in runs.iter_mut() {
+                    terms.key = hash_stably((terms.key, sites.find_site(terms.series)));
+                }
+                runs.sort_by_key(order);
+            }
+            for runs in runs.chunk_by_mut(has_same_key) {
+                self.symptoms.add_object(runs);
+                separate_versions(runs);
+                runs.sort_by_key(order);
+            }
+        }
     }
 }
 

@@ -5,10 +5,12 @@
 //! | `site_file`, `rules` | the cache key and the lifetime of a request, by the nodes' own rules |
 //! | `survey` | PURE: one pass over the log, with exact totals |
 //! | `key_sample`, `queries`, `volume` | PURE: what that pass keeps, in bounded memory |
+//! | `series`, `lengths` | PURE: which requests for a path are for the same object |
 //! | `model`, `disk` | PURE: a cluster with the nodes' eviction policy |
 //! | `offsets` | PURE: the error that guessed offsets of ranges may cause |
 //! | `forecast` | runs the model for each size |
-//! | `document`, `caveats`, `sheet` | PURE: the report |
+//! | `symptoms`, `doubts`, `caveats`, `warnings` | PURE: what was assumed or looks implausible |
+//! | `document`, `sheet`, `log_sheet` | PURE: the report |
 //!
 //! Invariant: a report has no URL, host or value of a query parameter.
 //! `loadtest/tests/integration/calibration.rs` compares the estimate with real clusters.
@@ -16,16 +18,22 @@
 mod caveats;
 mod disk;
 mod document;
+mod doubts;
 mod forecast;
 mod key_sample;
+mod lengths;
+mod log_sheet;
 mod model;
 mod offsets;
 mod queries;
 mod rules;
+mod series;
 mod sheet;
 mod site_file;
 mod survey;
+mod symptoms;
 mod volume;
+mod warnings;
 
 use anyhow::{Result, ensure};
 
@@ -41,8 +49,10 @@ use crate::workload::trace::{LogScanner, TableTimes};
 /// When a log or the site file cannot be read, or they do not belong together.
 pub fn estimate(args: &EstimateArgs) -> Result<EstimateReport> {
     let mut survey = LogSurvey::new(EstimateRules::new(args)?);
-    let scan = LogScanner::new(&args.fields, TableTimes::Unordered, &mut |it| survey.add(it))
-        .scan_paths(&args.logs)?;
+    let formats = args.log_format.as_ref();
+    let scan =
+        LogScanner::new(&args.fields, formats, TableTimes::Unordered, &mut |it| survey.add(it))
+            .scan_paths(&args.logs)?;
     ensure!(
         survey
             .uncached

@@ -10,6 +10,7 @@
 use std::ops::Range;
 
 use shoal_http::caching::parts::{PART_BYTES, PARTS_FROM_BYTES};
+use shoal_http::message::resume::is_nearly_complete;
 
 use super::disk::{CopyReason, ModelDisk, ModelEntry};
 use super::key_sample::{KeySample, RequestRun};
@@ -42,6 +43,7 @@ struct ModelObject {
     expires_ms: [u64; LIFETIMES_MAX],
     part_bytes: u64,
     is_in_parts: bool,
+    was_fetched: bool,
     /// The node that last forwarded a 304, and until when it remembers that.
     forwarder: u32,
     forwarded_until_ms: u64,
@@ -120,6 +122,13 @@ impl ClusterModel {
             object.forwarded_until_ms = run.first_ms + FORWARDED_MEMORY_MS;
             return TrafficVolume::new(1, bytes);
         }
+        // When its client cancels, a node completes a download only if little is missing.
+        if kind == LoggedKind::Whole && !is_nearly_complete(bytes, Some(size_bytes)) {
+            return TrafficVolume::new(1, bytes);
+        }
+        // A shorter length that recurs is a compressed copy. The longest is charged once for all.
+        let is_variant =
+            std::mem::replace(&mut object.was_fetched, true) && run.terms.has_recurring_length;
         object.expires_ms = [0; LIFETIMES_MAX];
         object.is_in_parts = fills_parts(run);
         let ModelObject { part_bytes, is_in_parts, .. } = *object;
@@ -141,7 +150,7 @@ impl ClusterModel {
             LoggedKind::Range { .. } if bytes < size_bytes && run.terms.allows_parts => {
                 TrafficVolume::new(2, bytes + size_bytes)
             }
-            LoggedKind::Whole => TrafficVolume::new(1, bytes),
+            LoggedKind::Whole if is_variant => TrafficVolume::new(1, bytes),
             _ => TrafficVolume::new(1, size_bytes.max(bytes)),
         }
     }

@@ -7,12 +7,11 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::rules::hash_stably;
+use crate::workload::trace::is_plain_name;
 
 /// Most parameters that are tracked, and most that are reported.
 const TRACKED_MAX: usize = 512;
 const REPORTED_MAX: usize = 5;
-/// A longer name may be a token.
-const NAME_BYTES_MAX: usize = 24;
 /// Counts up to this number are exact; larger ones err by about 3 %.
 const HASHES_MAX: usize = 1024;
 /// A parameter is reported if it multiplies its URLs by this factor, and if these extra URLs are this
@@ -118,9 +117,4 @@ impl QuerySurvey {
         found.truncate(REPORTED_MAX);
         found
     }
-}
-
-fn is_plain_name(name: &str) -> bool {
-    (1..=NAME_BYTES_MAX).contains(&name.len())
-        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.[]".contains(&byte))
 }

@@ -65,6 +65,10 @@ pub(super) struct CacheTerms {
     pub(super) allows_parts: bool,
     /// The response is never fresh, so each node fetches its own copy from the origin.
     pub(super) is_per_node: bool,
+    /// For a request without a host, the series of rotated files that has it; otherwise 0.
+    pub(super) series: u16,
+    /// The response is shorter than its object, but others have the same length.
+    pub(super) has_recurring_length: bool,
 }
 
 /// The sites, and what applying them has shown.
@@ -108,9 +112,15 @@ impl EstimateRules {
         })
     }
 
+    /// The logged host, unless `--host` replaces it.
+    pub(super) fn find_host<'a>(&'a self, request: &'a LoggedRequest) -> &'a str {
+        self.host.as_deref().unwrap_or(&request.host)
+    }
+
     /// How the response to `request` is cached, or why it is not.
     pub(super) fn classify(&mut self, request: &LoggedRequest) -> Result<CacheTerms, OriginCause> {
-        let host = self.host.as_deref().unwrap_or(&request.host);
+        let host = self.find_host(request);
+        let series = if host.is_empty() { request.series } else { 0 };
         let site = match &self.sites {
             Some(sites) if !host.is_empty() => sites.find(host),
             _ => self.only_site.clone(),
@@ -144,7 +154,15 @@ impl EstimateRules {
         self.has_unstripped_query |=
             site.key.changes_query() && !site.key.strip && target != requested;
         let is_per_node = lifetimes_s == [0; LIFETIMES_MAX] && !site.origin_authorizes();
-        Ok(CacheTerms { key, lifetimes_s, allows_parts: site.parts != InParts::Off, is_per_node })
+        let allows_parts = site.parts != InParts::Off;
+        Ok(CacheTerms {
+            key,
+            lifetimes_s,
+            allows_parts,
+            is_per_node,
+            series,
+            has_recurring_length: false,
+        })
     }
 
     fn find_lifetimes(

@@ -31,8 +31,9 @@ impl EstimateReport {
             show_counted(log.objects, "cacheable object"),
             show_bytes(log.content_bytes),
         );
-        sheet.problems = log.notes.iter().map(|note| format!("Log: {note}.")).collect();
+        sheet.warnings = self.show_warnings();
         sheet.findings = self.list_findings();
+        sheet.findings.extend(self.recall_warnings());
         sheet.tiles = vec![
             ("offload by requests", show_pct(recommended.offload.requests_pct)),
             ("offload by bytes", show_pct(recommended.offload.bytes_pct)),
@@ -41,18 +42,14 @@ impl EstimateReport {
         sheet
             .tiles
             .extend(recommended.saving_per_month.map(|it| ("saved per month", show_money(it))));
-        let caveats = self.caveats.iter().map(|it| format!("- {it}"));
         sheet.sections = vec![
             self.draw_curves(),
             self.tabulate_sizes(),
             self.tabulate_peaks(),
             self.tabulate_limits(),
             self.tabulate_parameters(),
-            ReportSection { title: "What the log cannot tell".into(), ..ReportSection::default() }
-                .with_notes(
-                    ["These points may change the result.".to_owned()].into_iter().chain(caveats),
-                ),
         ];
+        sheet.sections.extend(self.tabulate_readings());
         sheet
     }
 

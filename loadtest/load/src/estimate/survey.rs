@@ -7,6 +7,7 @@ use anyhow::{Result, ensure};
 
 use super::key_sample::{KeySample, RUNS_MAX, RequestRun};
 use super::rules::{EstimateRules, OriginCause};
+use super::symptoms::LineSymptoms;
 use super::volume::{MinuteVolumes, TrafficVolume};
 use crate::workload::trace::LoggedRequest;
 
@@ -17,6 +18,7 @@ const PERIOD_MAX_MS: u64 = 3653 * 86_400_000;
 pub(super) struct LogSurvey {
     pub(super) rules: EstimateRules,
     pub(super) sample: KeySample,
+    pub(super) symptoms: LineSymptoms,
     pub(super) total: TrafficVolume,
     pub(super) minutes: MinuteVolumes,
     pub(super) uncached: BTreeMap<OriginCause, TrafficVolume>,
@@ -33,6 +35,7 @@ impl LogSurvey {
         Self {
             rules,
             sample: KeySample::new(RUNS_MAX),
+            symptoms: LineSymptoms::default(),
             total: TrafficVolume::default(),
             minutes: MinuteVolumes::default(),
             uncached: BTreeMap::new(),
@@ -47,6 +50,7 @@ impl LogSurvey {
         self.advance_time(request.at_s)?;
         let volume = TrafficVolume::new(1, request.response.bytes);
         self.total += volume;
+        self.symptoms.add(request, self.rules.find_host(request), volume);
         self.minutes.add(self.at_ms, self.at_ms, volume);
         match self.rules.classify(request) {
             Ok(mut terms) => {

@@ -23,6 +23,8 @@ fn take_sample(
             lifetimes_s: [0, 10, 600, 1 << 30],
             allows_parts: true,
             is_per_node: false,
+            series: 0,
+            has_recurring_length: false,
         };
         let at_ms = u64::from(position) * 1000;
         sample.add(RequestRun {
@@ -118,6 +120,26 @@ fn an_object_larger_than_a_node_is_never_a_hit() {
     let sample = take_sample(9, (0..3).map(|_| (0, whole(40 * MIB))));
     let fills = [1, 3].map(|nodes| ReplayTotals::simulate(&sample, 64 * MIB, nodes).fills.requests);
     assert_eq!(fills, [1.0, 3.0]);
+}
+
+fn count_fetched_mib(lengths_mib: &[u64]) -> u64 {
+    let sample = take_sample(99, lengths_mib.iter().map(|mib| (0, whole(mib * MIB))));
+    ReplayTotals::simulate(&sample, 9999 * MIB, 3).fills.bytes as u64 / MIB
+}
+
+#[test]
+fn a_cancelled_download_is_completed_or_lost() {
+    assert_eq!(count_fetched_mib(&[4, 1]), 4);
+    assert_eq!(count_fetched_mib(&[1, 4]), 4, "the node completes it");
+    assert_eq!(count_fetched_mib(&[95, 100]), 100, "also if a tenth is missing");
+    assert_eq!(count_fetched_mib(&[50, 30, 100, 20]), 180, "the node stops, and keeps nothing");
+}
+
+#[test]
+fn a_replaced_file_is_no_cancelled_download() {
+    assert_eq!(count_fetched_mib(&[50, 50, 50, 100, 100, 100, 100]), 150);
+    assert_eq!(count_fetched_mib(&[100, 100, 100, 100, 50, 50, 50]), 150);
+    assert_eq!(count_fetched_mib(&[100, 9, 100, 9, 100, 9, 100]), 100, "all cancel at one point");
 }
 
 #[test]

@@ -24,6 +24,12 @@ pub(super) struct TrafficShare {
     pub(super) bytes_pct: f64,
 }
 
+impl TrafficShare {
+    pub(super) fn max_pct(self) -> f64 {
+        self.requests_pct.max(self.bytes_pct)
+    }
+}
+
 impl AddAssign for TrafficVolume {
     fn add_assign(&mut self, other: Self) {
         self.requests += other.requests;

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use super::sheet::{ReportSection, SectionVisibility, Sheet};
+use super::sheet::{ReportSection, SectionVisibility, Sheet, WARNINGS_TITLE};
 use crate::units::show_bytes;
 
 /// The style of all pages.
@@ -67,10 +67,23 @@ impl Sheet<'_> {
         ];
         let top: String = parts.into_iter().flatten().chain(warnings).chain(problems).collect();
         format!(
-            "{top}<ul class=\"says\">{findings}</ul><dl class=\"tiles\">{tiles}</dl>{}<p class=\"dim\">Made at \
+            "{top}{}<ul class=\"says\">{findings}</ul><dl class=\"tiles\">{tiles}</dl>{}<p class=\"dim\">Made at \
              <time>{date}</time> by shoal-loadtest {}</p>",
+            self.list_warnings(),
             paragraph("dim", &self.setting),
             env!("CARGO_PKG_VERSION"),
+        )
+    }
+
+    fn list_warnings(&self) -> String {
+        if self.warnings.is_empty() {
+            return String::new();
+        }
+        let items: String =
+            self.warnings.iter().map(|text| format!("<li>{}</li>", escape(text))).collect();
+        format!(
+            "<div class=\"warnings\">{}<ol>{items}</ol></div>",
+            paragraph("warn", WARNINGS_TITLE)
         )
     }
 

@@ -9,6 +9,10 @@ use super::charts::{self, Bar};
 use super::environment::Environment;
 use crate::units::{show_bytes, show_number, show_us};
 
+/// The heading of [`Sheet::warnings`].
+pub(super) const WARNINGS_TITLE: &str =
+    "Warnings, by the share of the traffic that each may affect";
+
 /// Where a section is shown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SectionVisibility {
@@ -53,6 +57,8 @@ pub struct Sheet<'a> {
     pub verdict: Option<(bool, &'static str)>,
     /// For each threshold: whether it is met, and its text.
     pub thresholds: Vec<(bool, String)>,
+    /// What to know before reading the figures, each with the share of the traffic that it may affect.
+    pub warnings: Vec<String>,
     /// Errors, and warnings about the figures.
     pub problems: Vec<String>,
     /// The result in words.
@@ -188,6 +194,7 @@ impl<'a> Sheet<'a> {
             interrupted: false,
             verdict: None,
             thresholds: Vec::new(),
+            warnings: Vec::new(),
             problems: Vec::new(),
             findings: Vec::new(),
             tiles: Vec::new(),
@@ -209,7 +216,9 @@ impl<'a> Sheet<'a> {
         let lines = |lines: &[String]| (!lines.is_empty()).then(|| lines.join("\n") + "\n");
         let thresholds = self.thresholds.iter().map(|(_, line)| format!("  {line}\n"));
         let thresholds: String = thresholds.collect();
+        let warnings: String = self.warnings.iter().map(|line| format!("  {line}\n")).collect();
         let parts = std::iter::once(format!("{}{ended}{debug}\n", self.setting))
+            .chain((!warnings.is_empty()).then(|| format!("{WARNINGS_TITLE}\n{warnings}")))
             .chain(self.sections.iter().filter(shown).map(ReportSection::text))
             .chain(lines(&self.problems))
             .chain(lines(&self.findings))

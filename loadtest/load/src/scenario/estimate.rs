@@ -10,7 +10,7 @@ use shoal_node::store::BUDGET_BYTES_MIN;
 use super::UsageError;
 use super::outputs::OutputArgs;
 use super::values::{real, size, time, whole};
-use crate::workload::trace::FieldName;
+use crate::workload::trace::{FieldName, LogFormats};
 
 /// Most lifetimes that one estimate compares.
 pub(crate) const LIFETIMES_MAX: usize = 4;
@@ -41,6 +41,9 @@ pub struct EstimateArgs {
     /// The name of a field in a JSON or CSV log, such as bytes=response.size; may be repeated.
     #[arg(long = "field", value_name = "FIELD=NAME")]
     pub fields: Vec<FieldName>,
+    /// nginx's log_format or Apache's LogFormat that wrote the log, or @FILE with a configuration.
+    #[arg(long, value_name = "FORMAT")]
+    pub log_format: Option<LogFormats>,
     /// A TOML or JSON file with sites, whose rules for cache keys and lifetimes apply.
     #[arg(long, value_name = "FILE")]
     pub site: Option<PathBuf>,

@@ -47,15 +47,22 @@ fn parse_header(line: &str) -> Result<(HeaderName, HeaderValue), String> {
     Ok((name, value))
 }
 
-/// The arguments of this process, with `*` for the value of each header.
+/// The arguments of this process, with `*` for the value of each header. A log's format is masked too,
+/// since it may contain the token of a logging service.
 pub(crate) fn redacted_args() -> impl Iterator<Item = String> {
     let mut follows_flag = false;
+    let mut follows_format = false;
     std::env::args_os().map(move |word| {
         let word = word.to_string_lossy().into_owned();
+        let is_format = std::mem::replace(&mut follows_format, word == "--log-format");
         // `play --set header=...` sets the flag too.
         let is_header = std::mem::replace(&mut follows_flag, word == "--header");
-        match word.split_once(':') {
-            Some((name, _)) if is_header || name.contains("header=") => format!("{name}: *"),
+        match (word.split_once("log-format="), word.split_once(':')) {
+            (Some((start @ ("" | "--" | "--set="), format)), _) if !format.starts_with('@') => {
+                format!("{start}log-format=*")
+            }
+            _ if is_format && !word.starts_with('@') => "*".to_owned(),
+            (_, Some((name, _))) if is_header || name.contains("header=") => format!("{name}: *"),
             _ => word,
         }
     })

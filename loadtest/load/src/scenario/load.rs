@@ -9,7 +9,7 @@ use serde::{Serialize, Serializer};
 use super::shape::Shape;
 use super::values::{self, real, time, whole};
 use super::{SizeMix, run};
-use crate::workload::trace::FieldName;
+use crate::workload::trace::{FieldName, LogFormats};
 
 const MS: Duration = Duration::from_millis(1);
 
@@ -128,6 +128,10 @@ pub struct LoadArgs {
     #[arg(long = "field", value_name = "FIELD=NAME", requires = "trace")]
     #[serde(skip)]
     pub fields: Vec<FieldName>,
+    /// nginx's log_format or Apache's LogFormat that wrote the log, or @FILE with a configuration.
+    #[arg(long, value_name = "FORMAT", requires = "trace")]
+    #[serde(skip)]
+    pub log_format: Option<LogFormats>,
     /// Request the trace's own URLs from your site, instead of objects of the demo origin.
     #[arg(long, requires = "trace", conflicts_with_all = ["origin", "ranges_pct", "purge_every"])]
     pub real_paths: bool,

@@ -90,13 +90,13 @@ impl TraceCollector {
         if is_log && is_timed {
             spread_whole_seconds(&mut self.requests);
         }
-        let mut trace = ParsedTrace { notes: summary.notes, ..ParsedTrace::default() };
+        let mut trace = ParsedTrace { notes: summary.notes.texts, ..ParsedTrace::default() };
         let mut renumbered = HashMap::new();
         for &CollectedRequest { object, at_s, response, .. } in &self.requests {
             let next = renumbered.len() as u32;
             let object = *renumbered.entry(object).or_insert(next);
             trace.requests.push(TraceRequest { object, bytes: response.size_bytes });
-            trace.responses.push(response);
+            trace.responses.push(response.cut_as_range());
             if is_timed {
                 let since = Duration::try_from_secs_f64(at_s - self.requests[0].at_s);
                 trace.timestamps.push(since.unwrap_or_default());

@@ -8,7 +8,8 @@ use memchr::memchr;
 use shoal_node::text::units::parse_size;
 
 use super::fields::{FieldName, FieldValues, LogField};
-use super::time::TimestampUnit;
+use super::reading::{RequestTexts, is_plain_name};
+use super::time::{TimestampUnit, is_ambiguous_serial};
 
 /// Cell delimiters, in the order in which they are tried.
 const DELIMITERS: [u8; 4] = [b',', b';', b'\t', b' '];
@@ -33,6 +34,8 @@ pub(super) struct Columns {
     size: usize,
     /// The position and name of the timestamp column.
     timestamp: Option<(usize, String)>,
+    /// The names of all columns; empty without a heading.
+    names: Vec<String>,
 }
 
 /// The layout detected from the first line.
@@ -63,7 +66,7 @@ pub(super) fn parse_first_line(line: &[u8]) -> Result<Option<FirstLine>> {
         let note = "the first line names no columns, so they are read as id, size and time; if the \
                     first is the time, add a line with their names, such as time,id,size";
         let timestamp = (cells.len() > 2).then(|| (2, String::new()));
-        let columns = Columns { delimiter, id: 0, size: 1, timestamp };
+        let columns = Columns { delimiter, id: 0, size: 1, timestamp, names: Vec::new() };
         let note = looks_timed.then(|| note.to_owned());
         return Ok(Some(FirstLine { columns, note, is_request: true }));
     }
@@ -94,7 +97,7 @@ pub(super) fn parse_first_line(line: &[u8]) -> Result<Option<FirstLine>> {
     let ignored: Vec<&str> = ignored.map(|column| names[column].as_str()).collect();
     let note = (!ignored.is_empty()).then(|| format!("ignored columns: {}", ignored.join(", ")));
     let timestamp = at.map(|column| (column, names[column].clone()));
-    let columns = Columns { delimiter, id, size, timestamp };
+    let columns = Columns { delimiter, id, size, timestamp, names };
     Ok(Some(FirstLine { columns, note, is_request: false }))
 }
 
@@ -134,7 +137,7 @@ impl LogColumns {
         });
         let fields: Vec<_> = fields.collect();
         let has = |any: &[LogField]| fields.iter().flatten().any(|(field, _)| any.contains(field));
-        let is_complete = has(&[LogField::Url, LogField::Request])
+        let is_complete = has(&[LogField::Url, LogField::Path, LogField::Request])
             && has(&[LogField::Bytes])
             && (is_log || w3c.is_some() || has(&[LogField::Status, LogField::Method]));
         is_complete.then(|| Self { delimiter: w3c.is_none().then_some(delimiter), fields })
@@ -199,6 +202,26 @@ impl Columns {
     /// Whether all cells are empty, as in rows that spreadsheets add.
     pub(super) fn is_empty(&self, line: &[u8]) -> bool {
         cells(line, self.delimiter).all(|cell| cell.is_empty())
+    }
+
+    /// Whether the time in `line` may be seconds as well as a spreadsheet's date; `None` if it has none.
+    pub(super) fn has_ambiguous_time(&self, line: &[u8]) -> Option<bool> {
+        let time = self.row(line)?.2.filter(|time| !time.is_empty())?;
+        Some(is_ambiguous_serial(&self.timestamp.as_ref()?.1, &String::from_utf8_lossy(&time)))
+    }
+
+    /// The column of each field.
+    pub(super) fn name_fields(&self) -> RequestTexts {
+        let name = |column: usize| match self.names.get(column) {
+            Some(name) if is_plain_name(name) => name.clone(),
+            _ => format!("column {}", column + 1),
+        };
+        RequestTexts {
+            path: Some(name(self.id)),
+            size: Some(name(self.size)),
+            time: self.timestamp.as_ref().map(|(column, _)| name(*column)),
+            ..RequestTexts::default()
+        }
     }
 
     /// The unit of the timestamps, given the first one as `text`.

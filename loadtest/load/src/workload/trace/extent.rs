@@ -50,6 +50,13 @@ impl LoggedResponse {
     pub(crate) fn lacks_offset(&self) -> bool {
         matches!(self.kind, LoggedKind::UnplacedRange { .. })
     }
+
+    /// A replay cannot cancel a download, so it requests the bytes that were sent.
+    pub(super) fn cut_as_range(self) -> Self {
+        let is_cut = self.kind == LoggedKind::Whole
+            && self.size_bytes.saturating_sub(self.bytes) > ABORTED_FROM_BYTES;
+        if is_cut { Self { kind: LoggedKind::Range { first: 0 }, ..self } } else { self }
+    }
 }
 
 /// Whether different ranges of an object are unlikely to share this length: it is neither short nor
@@ -142,8 +149,5 @@ pub(crate) fn place_responses<T>(requests: &mut [T], response: fn(&mut T) -> &mu
     }
     for it in requests.iter_mut().map(response) {
         it.size_bytes = size_bytes;
-        if it.kind == LoggedKind::Whole && size_bytes - it.bytes > ABORTED_FROM_BYTES {
-            it.kind = LoggedKind::Range { first: 0 };
-        }
     }
 }

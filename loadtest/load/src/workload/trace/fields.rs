@@ -17,7 +17,10 @@ pub(super) enum LogField {
     Request,
     Method,
     Host,
+    /// The path and query that the client sent, or the whole URL.
     Url,
+    /// Like `Url`, but it may be rewritten or lack the query, so a request line is preferred.
+    Path,
     Query,
     Status,
     /// The bytes that were sent.
@@ -28,6 +31,10 @@ pub(super) enum LogField {
     Range,
     CacheControl,
     Client,
+    /// Who sent the request: `true` or `eyeball` for a visitor, anything else for the CDN itself.
+    Sender,
+    /// `true` for a request of the CDN itself.
+    Subrequest,
     /// What precedes the time in the Common Log Format.
     Prefix,
 }
@@ -54,10 +61,14 @@ impl FromStr for FieldName {
 
 /// All names in their order of preference. The `given` names replace the known names of their fields.
 pub(super) fn list_names(given: &[FieldName]) -> Vec<FieldName> {
+    let is_target = |field| matches!(field, LogField::Url | LogField::Path);
+    let replaces = |given: LogField, known: LogField| {
+        given == known || (is_target(known) && (is_target(given) || given == LogField::Request))
+    };
     let mut all = given.to_vec();
     for (format, fields) in NAMES {
         for FieldName { field, name, .. } in fields.split(' ').flat_map(FieldName::from_str) {
-            if given.iter().all(|it| it.field != field) {
+            if !given.iter().any(|it| replaces(it.field, field)) {
                 all.extend(name.split(',').map(|it| FieldName { field, name: it.into(), format }));
             }
         }

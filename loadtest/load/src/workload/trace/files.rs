@@ -13,6 +13,8 @@ use zstd_safe::{DCtx, InBuffer, OutBuffer};
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 const BUFFER_BYTES: usize = 128 << 10;
+/// A number in a file's name with at least this many digits is a date.
+const DATE_DIGITS_MIN: usize = 6;
 /// Most files and folders of one log.
 const FILES_MAX: usize = 500_000;
 
@@ -45,6 +47,17 @@ pub(super) fn list_files(paths: &[PathBuf]) -> Result<Vec<PathBuf>> {
     }
     files.sort();
     Ok(files)
+}
+
+/// The part of a path that rotation does not change: without dates, a final number and the suffix of
+/// its compression.
+pub(super) fn name_series(path: &Path) -> String {
+    let path = path.to_string_lossy();
+    let path = path.trim_end_matches(".gz").trim_end_matches(".zst");
+    let is_in_number = |c: char| c.is_ascii_digit() || "-_.".contains(c);
+    let pieces = path.trim_end_matches(is_in_number).split_inclusive(|c| !is_in_number(c));
+    let is_date = |piece: &str| piece.bytes().filter(u8::is_ascii_digit).count() >= DATE_DIGITS_MIN;
+    pieces.map(|it| if is_date(it) { it.trim_start_matches(is_in_number) } else { it }).collect()
 }
 
 /// Opens a file, or standard input for `-`.

@@ -7,7 +7,7 @@ use flate2::{Compression, write::GzEncoder};
 use super::*;
 
 /// One request in each format, with the format's name and the host that it states.
-const LOGS: [(&str, &str, &str); 19] = [
+const LOGS: [(&str, &str, &str); 25] = [
     (
         "Envoy",
         "a.test",
@@ -99,6 +99,36 @@ const LOGS: [(&str, &str, &str); 19] = [
         r#"{"time_iso8601":"2026-12-24T04:00:00+00:00","request":"GET /a?b=1 HTTP/2.0","status":"200","body_bytes_sent":"1000"}"#,
     ),
     (
+        "Common Log Format",
+        "",
+        r#"{"log":"::1 - - [24/Dec/2026:04:00:00 +0000] \"GET /a?b\u003d1 HTTP/1.1\" 200 1000\r\n","stream":"stdout","time":"2026-12-24T04:00:09.1Z"}"#,
+    ),
+    (
+        "Bunny",
+        "a.test",
+        "HIT|200|1798084800000|1000|7|192.0.2.0|-|https://a.test/a?b=1|DE|x y|0f|DE",
+    ),
+    (
+        "Bunny",
+        "a.test",
+        "<165>1 2026-12-24T04:00:09Z cdn log - 7 - MISS|200|1798084800000|1400|7|::|-|https://a.test/a?b=1|DE|x|0f|DE|1000|-|-",
+    ),
+    (
+        "JSON",
+        "a.test",
+        r#"{"timestamp":"2026-12-24T04:00:00.000Z","statusCode":200,"bytesSent":1400,"host":"a.test","path":"/a?b=1","url":"https://a.test/a?b=1","bodyBytesSent":1000}"#,
+    ),
+    (
+        "Squid",
+        "a.test",
+        "1798084800.000     12 192.0.2.1 TCP_MISS/200 1000 GET http://a.test/a?b=1 - HIER_DIRECT/192.0.2.2 text/html",
+    ),
+    (
+        "JSON",
+        "a.test",
+        r#"{"time":1798084800,"request":"GET /a?b=1 HTTP/1.1","url":"http://a.test/index.php","args":"q=/a","status":200,"bytes_sent":1000}"#,
+    ),
+    (
         "CSV",
         "a.test",
         "Time,Status,URL,Bytes Sent\n2026-12-24 04:00:00,200,\"http://a.test/a?b=1\",1000",
@@ -113,7 +143,7 @@ fn scan(mut text: &[u8], fields: &str) -> Result<(ScanSummary, Vec<LoggedRequest
         Ok(())
     };
     let summary =
-        LogScanner::new(&fields, TableTimes::Unordered, &mut keep).scan_text(&mut text)?;
+        LogScanner::new(&fields, None, TableTimes::Unordered, &mut keep).scan_text(&mut text)?;
     Ok((summary, requests))
 }
 
@@ -137,6 +167,7 @@ fn every_format_yields_the_same_request() {
                 ..requests[0].response
             },
             cache_control: String::new(),
+            series: 0,
         };
         assert_eq!(requests, [expected], "{log}");
         assert_eq!((summary.formats, summary.skipped_lines), ([format].into(), 1), "{log}");
@@ -170,7 +201,7 @@ fn fields_of_other_logs_can_be_named() {
 fn unknown_formats_are_refused_without_quoting_them() {
     for (log, cause) in [
         ("May 17 10:05:00 lb proxy[7]: 200 512 /a?t=SECRET", "format is unknown"),
-        ("1798084800.1 180 192.0.2.1 MISS/200 512 GET /a?t=SECRET", "format is unknown"),
+        ("1798084800.1 180 192.0.2.1 MISS 200 512 GET /a?t=SECRET", "format is unknown"),
         ("192.0.2.1,200,GET,/a?t=SECRET,512", "format is unknown"),
         (r#"{"url":"/a?t=SECRET","out":5}"#, "--field bytes=KEY"),
         ("a,1\n/a?t=SECRET,x\n", "line 2"),
@@ -257,5 +288,89 @@ fn exported_numbers_and_blank_rows_keep_the_totals() {
 #[test]
 fn an_unreadable_time_is_named() {
     let (summary, _) = scan(b"url,status,bytes,time\n/a,200,5,01/02/2026 04:00\n", "").unwrap();
-    assert!(summary.notes[0].starts_with("the time in line 2 cannot be read"), "{summary:?}");
+    assert!(summary.notes.texts[0].starts_with("the time in line 2 cannot be read"), "{summary:?}");
+}
+
+#[test]
+fn a_line_that_a_container_runtime_has_cut_is_joined() {
+    let path = format!("/{}", "a".repeat(20_000));
+    let line = format_line(1, 0, &format!("GET {path} HTTP/1.1"), "200 5");
+    let (start, end) = line.split_at(16 * 1024);
+    let docker = [start, end].map(|it| format!("{}\n", serde_json::json!({ "log": it })));
+    let cri = [("stdout P", start), ("stderr F", "# a remark"), ("stdout F", end.trim_end())]
+        .map(|(tag, text)| format!("2026-12-24T04:00:00Z {tag} {text}\n"));
+    for log in [docker.concat(), cri.concat()] {
+        let (summary, requests) = scan(log.repeat(2).as_bytes(), "").unwrap();
+        assert_eq!((summary.requests, summary.skipped_lines), (2, 0));
+        assert_eq!(requests[1].target, path);
+    }
+}
+
+#[test]
+fn serial_dates_are_read_or_refused() {
+    for log in [
+        "date,url,status,bytes\n46380.1666666667,/a,200,5",
+        "DateTime;url;status;bytes\n46380,1666666667;/a;200;5",
+        "date,time,url,status,bytes\n46380,0.166666666666667,/a,200,5",
+        "date,time,url,status,bytes\n46380,04:00:00,/a,200,5",
+        "date,time,url,status,bytes\n2026-12-24,0.166666666666667,/a,200,5",
+        "id,size,date\na,5,46380.1666666667",
+    ] {
+        assert_eq!(scan(log.as_bytes(), "").expect(log).1[0].at_s, Some(1_798_084_800.0), "{log}");
+    }
+    for log in ["time,url,status,bytes\n46380.5,/a,200,5", "time,id,size\n46380.5,a,5"] {
+        let error = scan(log.as_bytes(), "").unwrap_err().to_string();
+        assert!(error.contains("a spreadsheet's dates"), "{log}: {error}");
+        let (_, requests) = scan(log.replace("time", "time_s").as_bytes(), "").unwrap();
+        assert_eq!(requests[0].at_s, Some(46_380.5));
+    }
+    assert!(scan(b"a,5,46380.5\nb,5,0", "").is_ok(), "one early time shows that they are seconds");
+}
+
+#[test]
+fn requests_that_a_cdn_marks_as_its_own_are_left_out() {
+    for (key, visitor, own) in [
+        ("fastly_is_edge", "true", "false"),
+        ("ClientRequestSource", "\"eyeball\"", "\"edgeWorkerFetch\""),
+        ("WorkerSubrequest", "false", "true"),
+    ] {
+        let line =
+            |mark| format!("{{\"url\":\"/a\",\"status\":200,\"bytes\":5,\"{key}\":{mark}}}\n");
+        let (summary, _) = scan([own, visitor, own].map(line).concat().as_bytes(), "").unwrap();
+        assert_eq!((summary.requests, summary.own_requests), (1, 2), "{key}");
+        assert!(scan(line(own).as_bytes(), "").unwrap_err().to_string().contains("every line"));
+    }
+}
+
+#[test]
+fn every_format_names_its_fields() {
+    for (_, host, log) in LOGS {
+        let (summary, _) = scan(log.as_bytes(), "").unwrap();
+        let fields = &summary.readings[0].fields;
+        assert_eq!(fields.host.is_some(), !host.is_empty(), "{log}");
+        let needed = [&fields.path, &fields.query, &fields.status, &fields.size, &fields.time];
+        assert!(needed.iter().all(|it| it.is_some()), "{log}: {fields:?}");
+    }
+}
+
+#[test]
+fn the_example_is_a_request_for_content_without_its_secrets() {
+    let url = "https://me:SECRET@SECRET.a.test/SECRET/x.SECRET/index.php?t=SECRET&SECRET&SECRET==";
+    let log =
+        format_line(1, 0, "-", "400 0") + &format_line(1, 9, &format!("GET {url} x"), "200 7");
+    let reading = scan(log.as_bytes(), "").unwrap().0.readings.remove(0);
+    let expected =
+        ["s*.a*.test", "/S*/x*/i*.php", "t=*&*&*", "GET", "200", "7", "2026-12-24 04:00:09 UTC"];
+    assert_eq!(reading.example.list().map(|it| it.1.unwrap()), expected);
+    assert_eq!((reading.example_line, reading.requests), (2, 2));
+}
+
+#[test]
+fn rotation_does_not_change_a_series() {
+    let name = |path| files::name_series(Path::new(path));
+    for rotated in ["a/1.log.2.gz", "a/1.log-20261224", "a/1.log.2026-12-24.zst"] {
+        assert_eq!(name(rotated), name("a/1.log"), "{rotated}");
+    }
+    assert_eq!(name("a-2026-12-24.log"), name("a-2026-12-25.log"));
+    assert_ne!(name("a/1.log"), name("a/2.log"));
 }

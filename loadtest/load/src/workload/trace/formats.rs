@@ -3,29 +3,90 @@
 /// The name of HAProxy's format. It has a host only for HTTP/2, so one URL would count as two.
 pub(super) const HAPROXY: &str = "HAProxy";
 
-/// Formats with fields in a fixed order, in the notation of `pattern`. If several fit a file equally
-/// well, the first is used.
-pub(super) const PATTERNS: [(&str, &str); 9] = [
-    ("Envoy", r#"$_[$time] "$request" $status $_ $n $bytes $n $_ "$client" "$_" "$_" "$host""#),
-    (
-        "Envoy (Istio)",
-        r#"$_[$time] "$request" $status $_ "$_" $n $bytes $n $_ "$client" "$_" "$_" "$host""#,
-    ),
-    (
-        "Envoy (Istio)",
-        r#"$_[$time] "$request" $status $_ "$_" "$_" $n $bytes $n $_ "$client" "$_" "$_" "$host""#,
-    ),
-    ("S3", r#"$_ $host [$time] $client $_ $_ $_ $_ "$request" $status $_ $bytes $size "#),
-    ("ALB", r#"$_ $time $_ $client $_ $_ $_ $_ $status $_ $n $bytes "$request""#),
-    ("Classic Load Balancer", r#"$time $_ $client $_ $_ $_ $_ $status $_ $n $bytes "$request""#),
-    (HAPROXY, r#"$client [$time] $_ $_ $n/$n/$n/$n/$n $status $bytes $_"$request""#),
+/// Formats whose `path` or `url` includes the query.
+pub(super) const WITH_QUERY: [&str; 2] = ["Fastly", "Envoy"];
+
+/// A format with fields in a fixed order.
+pub(super) struct PatternFormat {
+    pub(super) name: &'static str,
+    /// In the notation of `pattern`.
+    pub(super) pattern: &'static str,
+    /// What the maker calls the fields, as `FIELD=NAME,FIELD=NAME`.
+    pub(super) labels: &'static str,
+}
+
+const ENVOY_LABELS: &str = "time=START_TIME,request=the request line,status=RESPONSE_CODE,\
+     bytes=BYTES_SENT,host=:AUTHORITY";
+const BALANCER_LABELS: &str = "time=time,request=request,status=elb_status_code,bytes=sent_bytes";
+
+/// If several fit a file equally well, the first is used.
+pub(super) const PATTERNS: [PatternFormat; 12] = [
+    PatternFormat {
+        name: "Envoy",
+        pattern: r#"$_[$time] "$request" $status $_ $n $bytes $n $_ "$client" "$_" "$_" "$host""#,
+        labels: ENVOY_LABELS,
+    },
+    PatternFormat {
+        name: "Envoy (Istio)",
+        pattern: r#"$_[$time] "$request" $status $_ "$_" $n $bytes $n $_ "$client" "$_" "$_" "$host""#,
+        labels: ENVOY_LABELS,
+    },
+    PatternFormat {
+        name: "Envoy (Istio)",
+        pattern: r#"$_[$time] "$request" $status $_ "$_" "$_" $n $bytes $n $_ "$client" "$_" "$_" "$host""#,
+        labels: ENVOY_LABELS,
+    },
+    PatternFormat {
+        name: "S3",
+        pattern: r#"$_ $host [$time] $client $_ $_ $_ $_ "$request" $status $_ $bytes $size "#,
+        labels: "host=Bucket,time=Time,request=Request-URI,status=HTTP status,bytes=Bytes Sent",
+    },
+    PatternFormat {
+        name: "ALB",
+        pattern: r#"$_ $time $_ $client $_ $_ $_ $_ $status $_ $n $bytes "$request""#,
+        labels: BALANCER_LABELS,
+    },
+    PatternFormat {
+        name: "Classic Load Balancer",
+        pattern: r#"$time $_ $client $_ $_ $_ $_ $status $_ $n $bytes "$request""#,
+        labels: BALANCER_LABELS,
+    },
+    PatternFormat {
+        name: HAPROXY,
+        pattern: r#"$client [$time] $_ $_ $n/$n/$n/$n/$n $status $bytes $_"$request""#,
+        labels: "time=request_date,request=http_request,status=status_code,bytes=bytes_read",
+    },
     // Without its `#Fields` line.
-    (
-        "CloudFront",
-        "$date\t$time\t$_\t$bytes\t$client\t$method\t$_\t$url\t$status\t$_\t$_\t$query\t$_\t$_\t$_\t$host\t",
-    ),
+    PatternFormat {
+        name: "CloudFront",
+        pattern: "$date\t$time\t$_\t$bytes\t$client\t$method\t$_\t$url\t$status\t$_\t$_\t$query\t$_\t$_\t$_\t$host\t",
+        labels: "time=date and time,bytes=sc-bytes,method=cs-method,url=cs-uri-stem,\
+             status=sc-status,query=cs-uri-query,host=x-host-header",
+    },
+    // With extended logging.
+    PatternFormat {
+        name: "Bunny",
+        pattern: "$_|$status|$time|$n|$n|$client|$_|$url|$_|$_|$_|$_|$bytes|$range|",
+        labels: "status=Status Code,time=Timestamp,bytes=Body Bytes Sent,url=URL",
+    },
+    PatternFormat {
+        name: "Bunny",
+        pattern: "$_|$status|$time|$bytes|$n|$client|$_|$url|",
+        labels: "status=Status Code,time=Timestamp,bytes=Bytes Sent,url=URL",
+    },
+    PatternFormat {
+        name: "Squid",
+        pattern: "$time $n $client $_/$status $bytes $method $url ",
+        labels: "time=%ts,status=%>Hs,bytes=%<st,method=%rm,url=%ru",
+    },
     // Also the combined format, and the text formats of Traefik, ingress-nginx and Fastly.
-    ("Common Log Format", r#"$prefix [$time] "$request" $status $bytes "#),
+    PatternFormat {
+        name: "Common Log Format",
+        pattern: r#"$prefix [$time] "$request" $status $bytes "#,
+        labels: "prefix=the word before the client,time=the time in brackets,\
+             request=the request line,status=the number after the request,\
+             bytes=the number after the status",
+    },
 ];
 
 /// The names of fields in JSON and in headings, as `FIELD=NAME,NAME`. If a line has several names of
@@ -33,13 +94,14 @@ pub(super) const PATTERNS: [(&str, &str); 9] = [
 pub(super) const NAMES: [(&str, &str); 7] = [
     (
         "CloudFront",
-        "method=cs-method host=x-host-header,cs(Host),cs-host url=cs-uri-stem query=cs-uri-query \
+        "method=cs-method host=x-host-header,cs(Host),cs-host path=cs-uri-stem query=cs-uri-query \
          status=sc-status bytes=sc-bytes range=sc-range-start client=c-ip time=timestamp(ms)",
     ),
     (
         "Cloudflare",
         "time=EdgeStartTimestamp,EdgeEndTimestamp method=ClientRequestMethod \
-         host=ClientRequestHost url=ClientRequestURI,ClientRequestPath status=EdgeResponseStatus \
+         host=ClientRequestHost url=ClientRequestURI path=ClientRequestPath \
+         status=EdgeResponseStatus sender=ClientRequestSource subrequest=WorkerSubrequest \
          bytes=EdgeResponseBodyBytes,EdgeResponseBytes client=ClientIP \
          range=ResponseHeaders.content-range,RequestHeaders.range \
          cache-control=ResponseHeaders.cache-control",
@@ -56,7 +118,7 @@ pub(super) const NAMES: [(&str, &str); 7] = [
          status=DownstreamStatus bytes=DownstreamContentSize client=ClientHost \
          range=downstream_Content-Range,request_Range cache-control=downstream_Cache-Control",
     ),
-    ("Fastly", "time=time_start bytes=response_body_size,resp_body_size"),
+    ("Fastly", "time=time_start bytes=response_body_size,resp_body_size sender=fastly_is_edge"),
     (
         "Envoy",
         "time=start_time host=authority,:authority url=x-envoy-origin-path \
@@ -66,10 +128,12 @@ pub(super) const NAMES: [(&str, &str); 7] = [
         "",
         "time=time_ms,time,timestamp,ts,time_iso8601,msec,time_local,@timestamp,datetime,seconds,\
          time_s,timestamp_ms,time_us,time_ns date=date method=method,request_method \
-         host=host,http_host,server_name,vhost url=target,request_uri,uri,url,path request=request \
-         query=query,args,query_string status=status,response_status,status_code \
-         bytes=bytes,body_bytes_sent,size,bytes_sent size=object_size \
-         range=content_range,sent_http_content_range,range,http_range \
-         cache-control=cache_control,sent_http_cache_control client=client,client_ip,remote_addr",
+         host=host,http_host,server_name,vhost url=target,request_uri request=request \
+         path=uri,url,path,request_path query=query,args,query_string,request_query \
+         status=status,response_status,status_code,statusCode size=object_size \
+         bytes=bytes,body_bytes_sent,bodyBytesSent,size,bytes_sent,bytesSent \
+         range=content_range,sent_http_content_range,contentRange,range,http_range \
+         cache-control=cache_control,sent_http_cache_control \
+         client=client,client_ip,remote_addr,remoteIp",
     ),
 ];

@@ -24,6 +24,8 @@ pub(crate) struct LoggedRequest {
     pub(crate) response: LoggedResponse,
     /// The response's `Cache-Control`; empty if it is unknown.
     pub(crate) cache_control: String,
+    /// Equal for the rotated files of one log.
+    pub(crate) series: u16,
 }
 
 impl LoggedRequest {
@@ -39,8 +41,7 @@ impl LoggedRequest {
 
     /// Sets everything except the time; `None` if the fields describe no request.
     pub(super) fn fill(&mut self, values: &FieldValues) -> Option<()> {
-        let has_url = values.has(LogField::Url) || values.has(LogField::Request);
-        if !has_url || !values.has(LogField::Bytes) {
+        if !has_url(values) || !values.has(LogField::Bytes) {
             return None;
         }
         self.status = match values.text(LogField::Status) {
@@ -68,32 +69,75 @@ impl LoggedRequest {
     }
 
     fn fill_url(&mut self, values: &FieldValues) {
-        let url = values.text(LogField::Url);
-        let is_line = !url.starts_with('/') && url.contains(" /");
-        let line = if is_line { url } else { values.text(LogField::Request) };
-        // Some of Fastly's formats have only the method under `request`.
-        let (method, requested) = match line.split_once(' ') {
-            Some((method, rest)) => (method, rest.rsplit_once(' ').map_or(rest, |it| it.0)),
-            None if line.contains('/') => ("", line),
-            None => (line, ""),
-        };
+        let (field, method, url) = find_url(values);
         first_present([values.text(LogField::Method), method, "GET"]).clone_into(&mut self.method);
-        let (host, target) = split_url(if is_line || url.is_empty() { requested } else { url });
+        let (host, target) = split_url(url);
         target.clone_into(&mut self.target);
         if !host.is_empty() && !target.starts_with('/') {
             self.target.insert(0, '/');
         }
         let query = values.text(LogField::Query).trim_start_matches('?');
-        if !query.is_empty() && !target.contains('?') {
+        // A request line is complete, and a query beside it may be rewritten.
+        if !query.is_empty() && !target.contains('?') && field != LogField::Request {
             self.target.extend(["?", query]);
         }
         if self.target.contains("\\x") {
             self.target = convert_escapes(&self.target);
         }
-        let virtual_host = find_virtual_host(values.text(LogField::Prefix));
-        let host = first_present([values.text(LogField::Host), virtual_host, host]);
+        let host = find_host(values, (field, host)).map_or("", |(_, host)| host);
         strip_port(host).clone_into(&mut self.host);
         self.host.make_ascii_lowercase();
+    }
+}
+
+pub(super) fn has_url(values: &FieldValues) -> bool {
+    [LogField::Url, LogField::Path, LogField::Request].iter().any(|it| values.has(*it))
+}
+
+/// Whether a CDN marks the line as its own request, such as one to a shield or from a Worker.
+pub(super) fn is_own_request(values: &FieldValues) -> bool {
+    let is_true = |text: &str| text == "1" || text.eq_ignore_ascii_case("true");
+    let sender = values.text(LogField::Sender);
+    !(matches!(sender, "" | "eyeball") || is_true(sender))
+        || is_true(values.text(LogField::Subrequest))
+}
+
+/// The field that has the URL, the method of a request line, and the URL.
+pub(super) fn find_url(values: &FieldValues) -> (LogField, &str, &str) {
+    let (method, requested) = split_request_line(values.text(LogField::Request));
+    let is_requested = requested.starts_with('/') || !split_url(requested).0.is_empty();
+    let field = match (values.text(LogField::Url), values.text(LogField::Path)) {
+        ("", "") if values.has(LogField::Request) => return (LogField::Request, method, requested),
+        ("", _) if is_requested => return (LogField::Request, method, requested),
+        ("", _) if values.has(LogField::Path) => LogField::Path,
+        _ => LogField::Url,
+    };
+    let url = values.text(field);
+    let is_line = !url.starts_with('/') && url.contains(" /");
+    let (method, url) = if is_line { split_request_line(url) } else { (method, url) };
+    (field, method, url)
+}
+
+/// The host and its field. `authority` is that of the URL, with the URL's field.
+pub(super) fn find_host<'a>(
+    values: &'a FieldValues,
+    authority: (LogField, &'a str),
+) -> Option<(LogField, &'a str)> {
+    let candidates = [
+        (LogField::Host, values.text(LogField::Host)),
+        (LogField::Prefix, find_virtual_host(values.text(LogField::Prefix))),
+        authority,
+        (LogField::Path, split_url(values.text(LogField::Path)).0),
+    ];
+    candidates.into_iter().find(|(_, host)| !host.is_empty())
+}
+
+/// The method and the URL. Some of Fastly's formats have only the method under `request`.
+fn split_request_line(line: &str) -> (&str, &str) {
+    match line.split_once(' ') {
+        Some((method, rest)) => (method, rest.rsplit_once(' ').map_or(rest, |it| it.0)),
+        None if line.contains('/') => ("", line),
+        None => (line, ""),
     }
 }
 
@@ -145,7 +189,7 @@ fn strip_port(address: &str) -> &str {
 }
 
 /// The host in `HOST[:PORT] CLIENT - USER`; empty if there is none. A proxy's address, a syslog
-/// prefix or the one-letter tag of a container runtime may appear in the same position.
+/// prefix or a one-letter tag may appear in the same position.
 fn find_virtual_host(prefix: &str) -> &str {
     let host = strip_port(prefix.split_ascii_whitespace().nth_back(3).unwrap_or_default());
     let is_name = host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte))

@@ -8,6 +8,7 @@ use std::io::{BufRead, Read};
 use anyhow::{Result, anyhow};
 use shoal_node::input;
 
+use super::envelope::open_record;
 use crate::scenario::estimate::is_estimate;
 
 /// Longest line, in bytes. The rest of a longer line is dropped.
@@ -37,6 +38,8 @@ pub(super) struct LineSource<'a> {
     input: &'a mut dyn BufRead,
     terminator: u8,
     count: u64,
+    /// The start of an unfinished line in a container's standard output, and in its standard error.
+    pieces: [Vec<u8>; 2],
     /// The first lines, until they are taken.
     pub(super) ahead: VecDeque<NumberedLine>,
 }
@@ -61,7 +64,13 @@ impl<'a> LineSource<'a> {
         // Classic Mac files have no LF.
         let is_cr_only = !start.contains(&b'\n') && start.trim_ascii_end().contains(&b'\r');
         let terminator = if is_cr_only { b'\r' } else { b'\n' };
-        let mut source = Self { input, terminator, count: 0, ahead: VecDeque::new() };
+        let mut source = Self {
+            input,
+            terminator,
+            count: 0,
+            pieces: Default::default(),
+            ahead: VecDeque::new(),
+        };
         let mut line = NumberedLine::default();
         while source.ahead.len() < DETECTION_LINES_MAX && source.read_from_input(&mut line)? {
             source.ahead.push_back(std::mem::take(&mut line));
@@ -93,10 +102,32 @@ impl<'a> LineSource<'a> {
             let failed = |error| describe_damage(self.count, &error);
             let mut limited = Read::take(&mut self.input, LINE_BYTES_MAX);
             if limited.read_until(self.terminator, &mut line.text).map_err(failed)? == 0 {
-                return Ok(false);
+                line.text = self
+                    .pieces
+                    .iter_mut()
+                    .find(|it| !it.is_empty())
+                    .map(std::mem::take)
+                    .unwrap_or_default();
+                line.is_cut = true;
+                return Ok(!line.text.is_empty());
             }
             line.is_cut = line.text.last() != Some(&self.terminator)
                 && self.input.skip_until(self.terminator).map_err(failed)? == 0;
+            let record = line.text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&line.text);
+            if let Some(piece) = open_record(record) {
+                let joined = &mut self.pieces[usize::from(piece.is_stderr)];
+                if (joined.len() as u64) < LINE_BYTES_MAX {
+                    joined.extend_from_slice(&piece.text);
+                }
+                if piece.is_partial {
+                    continue;
+                }
+                let joined = std::mem::take(joined);
+                // An empty record stays as it is, and so counts as a stray line.
+                if !joined.trim_ascii().is_empty() {
+                    line.text = joined;
+                }
+            }
             let content = line.content();
             if content.first().is_some_and(|it| *it != b'#') || content.starts_with(b"#Fields:") {
                 return Ok(true);

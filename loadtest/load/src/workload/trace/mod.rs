@@ -3,9 +3,11 @@
 //!
 //! | file | purpose |
 //! |---|---|
-//! | `scan`, `files`, `lines` | stream the requests of files and folders |
+//! | `scan`, `files`, `lines`, `envelope` | stream the requests of files and folders |
+//! | `notes`, `reading` | PURE: what was skipped or assumed, and how the rest was read |
+//! | `log_format`, `variables` | the formats that users name |
 //! | `formats`, `fields` | PURE: the known formats, as data |
-//! | `pattern`, `json`, `columns` | PURE: the three readers, which find the fields of a line |
+//! | `pattern`, `template`, `json`, `columns` | PURE: the readers, which find the fields of a line |
 //! | `parser`, `line`, `table` | PURE: detect the format, and turn fields or rows into requests |
 //! | `extent`, `collect` | PURE: infer sizes and offsets, and number the objects |
 //! | `time` | PURE: timestamps as seconds, smaller units or dates |
@@ -15,6 +17,7 @@
 
 mod collect;
 mod columns;
+mod envelope;
 mod extent;
 mod fields;
 mod files;
@@ -22,11 +25,16 @@ mod formats;
 mod json;
 mod line;
 mod lines;
+mod log_format;
+mod notes;
 mod parser;
 mod pattern;
+mod reading;
 mod scan;
 mod table;
+mod template;
 mod time;
+mod variables;
 
 use std::collections::HashMap;
 use std::io::{self, BufRead, Write};
@@ -38,8 +46,10 @@ use anyhow::{Result, ensure};
 use self::collect::TraceCollector;
 pub(crate) use self::extent::{LoggedKind, LoggedResponse, place_responses};
 pub(crate) use self::line::{LoggedRequest, split_url};
-pub(crate) use self::scan::{LogScanner, ScanSummary};
-pub use self::{fields::FieldName, table::TableTimes};
+pub(crate) use self::notes::{NoteGroup, NoteKind};
+pub(crate) use self::reading::{LogReading, is_address, is_plain_name, show_time};
+pub(crate) use self::scan::{LogScanner, ScanSummary, TABLE};
+pub use self::{fields::FieldName, log_format::LogFormats, table::TableTimes};
 use super::{RequestSpec, SiteUrl};
 use crate::content::OBJECT_SIZE_MAX_BYTES;
 use crate::scenario::{load::LoadArgs, run::OBJECTS_MAX};
@@ -156,6 +166,8 @@ impl ParsedTrace {
 pub struct TraceOptions<'a> {
     /// The values of `--field`.
     pub fields: &'a [FieldName],
+    /// The value of `--log-format`.
+    pub formats: Option<&'a LogFormats>,
     /// How the times of a table are read.
     pub times: TableTimes,
     /// Keep the URLs, and all `GET` and `HEAD` requests whatever their status.
@@ -164,7 +176,7 @@ pub struct TraceOptions<'a> {
 
 impl Default for TraceOptions<'_> {
     fn default() -> Self {
-        Self { fields: &[], times: TableTimes::Ignored, keeps_urls: false }
+        Self { fields: &[], formats: None, times: TableTimes::Ignored, keeps_urls: false }
     }
 }
 
@@ -190,12 +202,14 @@ fn collect(
     scan: impl FnOnce(LogScanner<'_>) -> Result<ScanSummary>,
 ) -> Result<ParsedTrace> {
     let mut collector = TraceCollector::new(options.keeps_urls);
-    let summary =
-        scan(LogScanner::new(options.fields, options.times, &mut |it| collector.add(it)))?;
+    let mut add = |request: &LoggedRequest| collector.add(request);
+    let summary = scan(LogScanner::new(options.fields, options.formats, options.times, &mut add))?;
     collector.finish(summary)
 }
 
 #[cfg(test)]
 mod format_tests;
+#[cfg(test)]
+mod named_tests;
 #[cfg(test)]
 mod tests;

@@ -5,11 +5,14 @@
 
 use super::columns::LogColumns;
 use super::fields::{FieldName, FieldValues, LogField, list_names};
-use super::formats::{HAPROXY, PATTERNS};
+use super::formats::{HAPROXY, PATTERNS, WITH_QUERY};
 use super::json::JsonLineReader;
-use super::line::LoggedRequest;
+use super::line::{LoggedRequest, find_host, find_url, has_url, split_url};
+use super::log_format::LogFormats;
 use super::pattern::LinePattern;
-use super::time::{DateParser, TimestampUnit};
+use super::reading::{LogReading, RequestTexts};
+use super::template::LineTemplate;
+use super::time::{DateParser, TimestampUnit, is_ambiguous_serial, join_serial_s};
 
 /// Detection ends when this many lines fit one format.
 const VOTES_ENOUGH: usize = 16;
@@ -19,6 +22,8 @@ const VOTES_ENOUGH: usize = 16;
 pub(super) enum LineLayout {
     /// A position in [`PATTERNS`].
     Pattern(usize),
+    /// A position in the formats of `--log-format`.
+    Named(usize),
     Json,
     Columns(LogColumns),
 }
@@ -30,6 +35,7 @@ pub(super) struct LineParser {
     names: Vec<FieldName>,
     given: usize,
     patterns: Vec<LinePattern>,
+    pub(super) templates: Vec<LineTemplate>,
     json: JsonLineReader,
     dates: DateParser,
     joined_date: String,
@@ -39,11 +45,12 @@ pub(super) struct LineParser {
 }
 
 impl LineParser {
-    pub(super) fn new(given: &[FieldName]) -> Self {
+    pub(super) fn new(given: &[FieldName], formats: Option<&LogFormats>) -> Self {
         let names = list_names(given);
         Self {
             given: given.len(),
-            patterns: PATTERNS.iter().map(|(_, pattern)| LinePattern::new(pattern)).collect(),
+            patterns: PATTERNS.iter().map(|it| LinePattern::new(it.pattern)).collect(),
+            templates: formats.map(|it| it.0.clone()).unwrap_or_default(),
             json: JsonLineReader::new(&names),
             names,
             dates: DateParser::default(),
@@ -58,11 +65,38 @@ impl LineParser {
         LogColumns::from_heading(line, &self.names, self.given > 0).map(LineLayout::Columns)
     }
 
+    /// The format of `--log-format` that fits most of `lines`, and another one if that fits as well
+    /// but reads them differently. More variables fit better, since one may swallow several values.
+    pub(super) fn choose_template(&mut self, lines: &[&[u8]]) -> Option<(usize, Option<usize>)> {
+        let votes = self.vote((0..self.templates.len()).map(LineLayout::Named), lines);
+        let score = |number: &usize| (votes[*number].1, self.templates[*number].count_variables());
+        let best = (0..votes.len()).rev().max_by_key(score).filter(|best| votes[*best].1 > 0)?;
+        let tied: Vec<_> = (0..votes.len()).filter(|it| score(it) == score(&best)).collect();
+        let mut read = |number| -> Vec<_> {
+            let layout = LineLayout::Named(number);
+            let parse = |line: &&[u8]| self.parse(&layout, line).map(|()| self.request.clone());
+            lines.iter().filter_map(parse).take(VOTES_ENOUGH).collect()
+        };
+        let requests = read(best);
+        Some((best, tied.into_iter().find(|other| read(*other) != requests)))
+    }
+
     /// The layout that fits most of `lines`. A heading may be among the first `headings_max`.
     pub(super) fn detect(&mut self, lines: &[&[u8]], headings_max: usize) -> Option<LineLayout> {
         let heading = lines.iter().take(headings_max).find_map(|line| self.parse_heading(line));
         let patterns = (0..PATTERNS.len()).map(LineLayout::Pattern);
         let layouts = heading.into_iter().chain([LineLayout::Json]).chain(patterns);
+        let votes = self.vote(layouts, lines);
+        let (layout, count) = votes.into_iter().rev().max_by_key(|(_, count)| *count)?;
+        (count > 0).then_some(layout)
+    }
+
+    /// Counts the lines that each layout fits, until one has enough.
+    fn vote(
+        &mut self,
+        layouts: impl Iterator<Item = LineLayout>,
+        lines: &[&[u8]],
+    ) -> Vec<(LineLayout, usize)> {
         let mut votes: Vec<_> = layouts.map(|layout| (layout, 0)).collect();
         for line in lines {
             for (layout, count) in &mut votes {
@@ -72,8 +106,7 @@ impl LineParser {
                 break;
             }
         }
-        let (layout, count) = votes.into_iter().rev().max_by_key(|(_, count)| *count)?;
-        (count > 0).then_some(layout)
+        votes
     }
 
     /// Parses a line into `self.request`; `None` if it is no request in this layout.
@@ -81,14 +114,15 @@ impl LineParser {
         self.values.clear();
         match layout {
             LineLayout::Pattern(number) => self.patterns[*number].read(line, &mut self.values)?,
+            LineLayout::Named(number) => self.templates[*number].read(line, &mut self.values)?,
             LineLayout::Json => self.json.read(line, &mut self.values)?,
             LineLayout::Columns(columns) => columns.read(line, &mut self.values)?,
         }
         self.request.fill(&self.values)?;
-        self.request.at_s = self.parse_time_s();
+        self.request.at_s = self.parse_time_s(layout);
         if let LineLayout::Pattern(number) = layout {
             self.request.at_s?;
-            if PATTERNS[*number].0 == HAPROXY {
+            if PATTERNS[*number].name == HAPROXY {
                 self.request.host.clear();
             }
         }
@@ -100,9 +134,15 @@ impl LineParser {
         (!is_blank).then_some(())
     }
 
-    fn parse_time_s(&mut self) -> Option<f64> {
+    fn parse_time_s(&mut self, layout: &LineLayout) -> Option<f64> {
         let date = self.values.text(LogField::Date);
         let time = self.values.text(LogField::Time);
+        if !date.is_empty()
+            && matches!(layout, LineLayout::Columns(_))
+            && let Some(at_s) = join_serial_s(date, time)
+        {
+            return Some(at_s);
+        }
         if time.as_bytes().get(2) == Some(&b':') {
             self.joined_date.clear();
             self.joined_date.extend([date, " ", time]);
@@ -112,18 +152,66 @@ impl LineParser {
         if text.contains(':') {
             return self.dates.parse_s(text);
         }
-        let name = self.values.rank(LogField::Time).map_or("", |rank| &self.names[rank].name);
+        let name = match layout {
+            _ if time.is_empty() => "date",
+            LineLayout::Pattern(_) | LineLayout::Named(_) => "",
+            _ => self.name_field(layout, LogField::Time).unwrap_or_default(),
+        };
         TimestampUnit::detect(name, text)?.seconds(text)
     }
 
+    /// Whether the time in `line` may be seconds as well as a spreadsheet's date; `None` if it has none.
+    pub(super) fn has_ambiguous_time(&mut self, layout: &LineLayout, line: &[u8]) -> Option<bool> {
+        self.parse(layout, line)?;
+        let time = Some(self.values.text(LogField::Time)).filter(|time| !time.is_empty())?;
+        Some(is_ambiguous_serial(self.name_field(layout, LogField::Time)?, time))
+    }
+
+    /// The key, column or variable that gave the last line's `field`.
+    fn name_field(&self, layout: &LineLayout, field: LogField) -> Option<&str> {
+        let rank = self.values.rank(field)?;
+        match layout {
+            LineLayout::Pattern(number) => {
+                let mut labels = PATTERNS[*number].labels.split(',');
+                labels.find_map(|it| it.strip_prefix(<&str>::from(field))?.strip_prefix('='))
+            }
+            LineLayout::Named(number) => self.templates[*number].find_name(field, rank),
+            LineLayout::Json | LineLayout::Columns(_) => Some(&self.names[rank].name),
+        }
+    }
+
+    /// How the last line was read, without any counts.
+    pub(super) fn describe_reading(&self, layout: &LineLayout) -> LogReading {
+        let name = |field| self.name_field(layout, field).map(str::to_owned);
+        let (target, method, url) = find_url(&self.values);
+        let host = find_host(&self.values, (target, split_url(url).0));
+        let format = self.name_format(layout);
+        let may_lack_query = target == LogField::Path
+            && !self.values.has(LogField::Query)
+            && !WITH_QUERY.contains(&format);
+        let in_line = || name(LogField::Request).or(name(target)).filter(|_| !method.is_empty());
+        let fields = RequestTexts {
+            host: host.filter(|_| !self.request.host.is_empty()).and_then(|it| name(it.0)),
+            path: name(target),
+            query: name(LogField::Query).filter(|_| target != LogField::Request).or(name(target)),
+            method: name(LogField::Method).or_else(in_line),
+            status: name(LogField::Status),
+            size: name(LogField::Bytes),
+            time: name(LogField::Time).or(name(LogField::Date)),
+        };
+        let example = RequestTexts::mask(&self.request);
+        LogReading { format, fields, example, may_lack_query, ..LogReading::default() }
+    }
+
     /// The name of the last line's format.
-    pub(super) fn name_format(&self, layout: &LineLayout) -> &'static str {
+    fn name_format(&self, layout: &LineLayout) -> &'static str {
         let otherwise = match layout {
-            LineLayout::Pattern(number) => return PATTERNS[*number].0,
+            LineLayout::Pattern(number) => return PATTERNS[*number].name,
+            LineLayout::Named(_) => return "--log-format",
             LineLayout::Json => "JSON",
             LineLayout::Columns(_) => "CSV",
         };
-        let fields = [LogField::Url, LogField::Bytes, LogField::Status].into_iter();
+        let fields = [LogField::Url, LogField::Path, LogField::Bytes, LogField::Status].into_iter();
         let mut formats = fields.filter_map(|it| Some(self.names[self.values.rank(it)?].format));
         formats.find(|format| !format.is_empty()).unwrap_or(otherwise)
     }
@@ -132,9 +220,8 @@ impl LineParser {
     pub(super) fn explain_json(&mut self, line: &[u8]) -> Option<String> {
         self.values.clear();
         self.json.read(line, &mut self.values)?;
-        let has_url = self.values.has(LogField::Url) || self.values.has(LogField::Request);
         let has_bytes = self.values.text(LogField::Bytes).parse::<u64>().is_ok();
-        let (what, field) = match (has_url, has_bytes) {
+        let (what, field) = match (has_url(&self.values), has_bytes) {
             (false, _) => ("the URL", "url"),
             (true, false) => ("the bytes sent", "bytes"),
             (true, true) => ("the status", "status"),

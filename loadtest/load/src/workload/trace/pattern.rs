@@ -1,7 +1,7 @@
 //! Reads lines whose fields have a fixed order (PURE).
 //!
 //! In a pattern, `$FIELD` takes everything up to the text that follows it. `$_` skips a value, and
-//! `$n` a whole number. A line may continue after its pattern, since makers append new fields.
+//! `$n` a whole number, which spaces may pad. A line may continue after its pattern, since makers append new fields.
 
 use memchr::{memchr_iter, memrchr};
 
@@ -35,6 +35,9 @@ impl LinePattern {
     /// Finds the fields of `line`; `None` if it does not match.
     pub(super) fn read(&self, mut line: &[u8], values: &mut FieldValues) -> Option<()> {
         for step in &self.0 {
+            if step.is_number {
+                line = line.trim_ascii_start();
+            }
             let may_end_line = step.end == b" " && !line.is_empty();
             let length = find_unescaped(line, step.end).or(may_end_line.then_some(line.len()))?;
             let mut value = &line[..length];

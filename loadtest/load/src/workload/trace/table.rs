@@ -27,7 +27,7 @@ pub enum TableTimes {
 /// The state of one table.
 #[derive(Debug)]
 pub(super) struct TableReader {
-    columns: Columns,
+    pub(super) columns: Columns,
     times: TableTimes,
     /// The unit of the timestamps, once known.
     unit: Option<TimestampUnit>,
@@ -61,7 +61,8 @@ impl TableReader {
         let Some((id, bytes, time)) = self.columns.row(row) else {
             ensure!(
                 self.columns.is_empty(row),
-                "line {line} is {:?}; write `id,size` with the size in bytes, as in `1047,65536`",
+                "line {line} is {:?}; write `id,size` with the size in bytes and without \
+                 thousands separators, as in `1047,65536`",
                 quote(row)
             );
             return Ok(RowKind::Empty);

@@ -1,4 +1,7 @@
-//! Timestamps in traces (PURE): numbers in seconds or smaller units, and web server dates.
+//! Timestamps in traces (PURE): numbers in seconds or smaller units, web server dates, and the serial
+//! dates of spreadsheets, which count days.
+
+use std::ops::Range;
 
 use chrono::{DateTime, FixedOffset};
 
@@ -12,6 +15,14 @@ const UNITS: [(&[&str], f64, f64); 3] = [
     (&["ns", "nanos", "nanoseconds"], 1e9, 1e17),
 ];
 
+const DAY_S: f64 = 86_400.0;
+/// The serial dates from 1970, where Unix time begins, to 2096.
+const SERIAL_DAYS: Range<f64> = 25_569.0..71_590.0;
+/// The serial dates from 2000 to 2050.
+const LIKELY_SERIAL_DAYS: Range<f64> = 36_526.0..54_789.0;
+/// Suffixes of the names of columns that hold seconds.
+const SECONDS: [&str; 5] = ["s", "sec", "second", "seconds", "msec"];
+
 /// The unit of a timestamp column.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum TimestampUnit {
@@ -19,12 +30,17 @@ pub(super) enum TimestampUnit {
     PerSecond(f64),
     /// Dates.
     Date,
+    /// A spreadsheet's days.
+    Serial,
 }
 
 impl TimestampUnit {
     /// Detects the unit from the column's `name` and its first value; `None` if `text` is not a
     /// timestamp.
     pub(super) fn detect(name: &str, text: &str) -> Option<Self> {
+        if name.contains("date") && parse_serial_s(text).is_some() {
+            return Some(Self::Serial);
+        }
         let Some(number) = parse_number(text) else {
             return parse_date_s(text).map(|_| Self::Date);
         };
@@ -40,6 +56,7 @@ impl TimestampUnit {
         let seconds = match self {
             Self::PerSecond(factor) => parse_number(text)? / factor,
             Self::Date => parse_date_s(text)?,
+            Self::Serial => parse_serial_s(text)?,
         };
         Some(seconds).filter(|seconds| (0.0..=TIMESTAMP_MAX_S).contains(seconds))
     }
@@ -47,6 +64,41 @@ impl TimestampUnit {
 
 fn parse_number(text: &str) -> Option<f64> {
     text.parse().ok().filter(|number: &f64| number.is_finite())
+}
+
+/// Parses days, which a spreadsheet may write with a decimal comma.
+fn parse_days(text: &str) -> Option<f64> {
+    parse_number(text).or_else(|| parse_number(&text.replace(',', ".")))
+}
+
+/// Spreadsheets write too few digits for anything finer than milliseconds.
+fn convert_days_to_s(days: f64) -> f64 {
+    (days * DAY_S * 1e3).round() / 1e3
+}
+
+fn parse_serial_s(text: &str) -> Option<f64> {
+    let days = parse_days(text).filter(|days| SERIAL_DAYS.contains(days))?;
+    Some(convert_days_to_s(days - SERIAL_DAYS.start))
+}
+
+/// Whether `text` looks like a spreadsheet's date, in a column whose name gives no unit.
+pub(super) fn is_ambiguous_serial(name: &str, text: &str) -> bool {
+    let word = name.rsplit('_').next().unwrap_or(name);
+    let has_unit = SECONDS.contains(&word) || UNITS.iter().any(|it| it.0.contains(&word));
+    !has_unit
+        && !name.contains("date")
+        && parse_days(text).is_some_and(|days| LIKELY_SERIAL_DAYS.contains(&days))
+}
+
+/// Joins a day and a time of day, of which a spreadsheet has turned at least one into a number.
+pub(super) fn join_serial_s(date: &str, time: &str) -> Option<f64> {
+    let fraction = parse_days(time).filter(|days| (0.0..1.0).contains(days));
+    let time_s = match (fraction, parse_serial_s(date)) {
+        (Some(days), _) => convert_days_to_s(days),
+        (None, Some(_)) => parse_date_s(&format!("1970-01-01 {time}"))?,
+        (None, None) => return None,
+    };
+    Some(parse_serial_s(date).or_else(|| parse_date_s(&format!("{date} 00:00:00")))? + time_s)
 }
 
 /// Parses `2026-12-24T04:00:00.5Z`, the same with a space, or `24/Dec/2026:04:00:00 +0100` into
@@ -72,6 +124,7 @@ pub(super) struct DateParser {
 
 impl DateParser {
     pub(super) fn parse_s(&mut self, text: &str) -> Option<f64> {
+        let text = text.trim_matches(['[', ']']);
         let Some((day, seconds, zone)) = split_date(text) else { return parse_date_s(text) };
         if self.day != day || self.zone != zone {
             self.midnight_s = (parse_date_s(text)? - seconds).round();
