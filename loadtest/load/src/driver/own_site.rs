@@ -78,7 +78,7 @@ fn check_status(status: StatusCode, logged: Option<Option<u16>>) -> Result<(), S
 /// Whether a logged status depends on the moment, or on headers that a replay does not send. From 440
 /// on, proxies also have their own codes for clients that left.
 fn is_circumstantial(status: u16) -> bool {
-    matches!(status, ..200 | 400 | 408 | 412 | 416 | 421 | 425 | 429 | 431 | 440..451 | 452..)
+    matches!(status, ..200 | 400 | 408 | 412 | 416 | 421 | 425 | 429 | 431 | 440..=450 | 452..)
 }
 
 /// Moves a range that ends beyond an object into the object, and keeps its length. If the size is

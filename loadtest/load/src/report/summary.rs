@@ -116,7 +116,7 @@ impl RunReport {
     fn describe_unanswered(&self) -> Option<String> {
         let kinds = [FailureKind::Timeout, FailureKind::Unsent];
         let count = self.failures.iter().filter(|it| kinds.contains(&it.kind)).map(|it| it.count);
-        Some(count.sum()).filter(|count| *count > 0).map(|count| {
+        Some(count.sum::<u64>()).filter(|count| *count > 0).map(|count| {
             format!(
                 "The times omit {} that timed out or could not be sent. Thresholds on percentiles \
                  count such requests as slower than any limit.",

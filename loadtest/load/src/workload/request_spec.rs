@@ -1,6 +1,8 @@
 //! Chooses the kind of each request (PURE): whole object, range, or conditional.
 
-use crate::{rng::Xoshiro256, sample::RequestKind};
+use crate::rng::Xoshiro256;
+#[cfg(feature = "cluster")]
+use crate::sample::RequestKind;
 
 /// One in this many conditional requests sends the tag of another version.
 const OTHER_TAG_EVERY: usize = 4;
@@ -18,6 +20,7 @@ pub enum RequestSpec {
 
 impl RequestSpec {
     /// The kind under which reports count this request.
+    #[cfg(feature = "cluster")]
     pub fn kind(self) -> RequestKind {
         match self {
             Self::Whole => RequestKind::Whole,
