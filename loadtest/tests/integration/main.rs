@@ -2,10 +2,12 @@
 
 #![expect(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
+mod bill;
 mod calibration;
 mod documented;
 mod edges;
 mod estimate;
+mod estimate_logs;
 mod faults;
 mod http;
 mod index;
@@ -29,3 +31,4 @@ mod skip;
 mod support;
 mod swarm;
 mod transfer;
+mod verdict;

@@ -3,11 +3,14 @@
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use super::bill::MonthlyBill;
 use super::queries::SplittingParameter;
 use super::rules::OriginCause;
 use super::volume::TrafficShare;
+use super::warnings::EstimateWarning;
 use crate::report::environment::Environment;
-use crate::scenario::estimate::Prices;
+use crate::scenario::prices::Prices;
+use crate::workload::trace::LogReading;
 
 /// Increment this when a key is removed or changes its meaning.
 pub(super) const REPORT_VERSION: u32 = 1;
@@ -23,6 +26,8 @@ pub struct EstimateReport {
     pub(super) made_at_unix_ms: u64,
     /// The machine and the command line.
     pub(super) environment: Environment,
+    /// All that was assumed or looks implausible, the largest effect first.
+    pub(super) warnings: Vec<EstimateWarning>,
     /// What the log contains.
     pub(super) log: LogTotals,
     /// The given prices.
@@ -32,6 +37,8 @@ pub struct EstimateReport {
     /// The smallest cluster within one point of an unlimited disk's offload, with the first lifetime;
     /// the largest if there is none. The keys below describe this cluster.
     pub(super) recommended: ClusterEstimate,
+    /// Its bill for 30 days; null without times.
+    pub(super) bill: Option<MonthlyBill>,
     /// What an unlimited disk would add to its offload.
     pub(super) more_disk: TrafficShare,
     /// Its offload in the second half of the log; null for a log of less than two minutes.
@@ -44,7 +51,7 @@ pub struct EstimateReport {
     pub(super) limits: Vec<OffloadLimit>,
     /// Query parameters that multiply cache keys.
     pub(super) parameters: Vec<SplittingParameter>,
-    /// What the log cannot tell, and what was assumed instead.
+    /// What the log cannot tell, and what was assumed instead. `warnings` has these texts too.
     pub(super) caveats: Vec<String>,
 }
 
@@ -53,12 +60,16 @@ pub struct EstimateReport {
 pub(super) struct LogTotals {
     /// The detected formats.
     pub(super) formats: Vec<&'static str>,
+    /// How the files were read: up to eight combinations of a format and its fields.
+    pub(super) readings: Vec<LogReading>,
     /// Files, including skipped ones.
     pub(super) files: u64,
     /// Files of an unknown format.
     pub(super) skipped_files: u64,
     /// Lines that are no requests in their file's format.
     pub(super) skipped_lines: u64,
+    /// Lines that a CDN marks as its own requests. No other figure includes them.
+    pub(super) own_requests: u64,
     /// Requests of all methods and statuses.
     pub(super) requests: u64,
     /// The logged bytes of their responses.
@@ -88,9 +99,13 @@ pub(super) struct ClusterEstimate {
     pub(super) offload: TrafficShare,
     /// The offload of bytes if each validation fetched the content again.
     pub(super) offload_if_changed_pct: f64,
-    /// The price of the offloaded traffic of 30 days, minus that of the nodes; null without prices
-    /// or times.
+    /// By how much the priced items of the bill for 30 days fall; negative if they rise, and null without
+    /// prices or times. It is the whole saving only if `missing_prices` is 0.
     pub(super) saving_per_month: Option<f64>,
+    /// What those items cost with the cluster; null without prices or times.
+    pub(super) cost_per_month: Option<f64>,
+    /// The items of the bill that have no price.
+    pub(super) missing_prices: usize,
 }
 
 /// The origin's busiest minutes.

@@ -15,9 +15,9 @@ use shoal_node::admin::client::{self, ControlRequest};
 use tokio::process::Command;
 use tokio_util::sync::CancellationToken;
 
-use super::{FaultMark, ORIGIN, PlayCluster, send_signal};
+use super::{ORIGIN, PlayCluster, send_signal};
 use crate::clock::Clock;
-use crate::scenario::play::faults::{FaultKind, ScenarioFault};
+use crate::scenario::play::faults::{FaultKind, FaultMark, ScenarioFault};
 use crate::units::ms;
 
 /// Time for the load driver, which reads the edge list every 200 ms, to notice that an edge was
@@ -76,6 +76,9 @@ impl PlayCluster {
                 Some(fault) => injector.start_fault(fault).await,
                 None => injector.undo_expired(at).await,
             }
+        }
+        for fault in remaining {
+            injector.mark(clock.now(), None, Err(anyhow!("the load ended before {fault}")));
         }
         injector.load_finished.cancelled().await;
         injector.undo_expired(Duration::MAX).await;

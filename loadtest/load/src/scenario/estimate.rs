@@ -3,14 +3,13 @@
 use std::{path::PathBuf, time::Duration};
 
 use clap::Args;
-use schemars::JsonSchema;
-use serde::Serialize;
-use shoal_node::store::BUDGET_BYTES_MIN;
+use shoal_eviction::BUDGET_BYTES_MIN;
 
 use super::UsageError;
 use super::outputs::OutputArgs;
-use super::values::{real, size, time, whole};
-use crate::workload::trace::FieldName;
+use super::prices::{Placement, Prices};
+use super::values::{size, time, whole};
+use crate::workload::trace::{FieldName, LogFormats};
 
 /// Most lifetimes that one estimate compares.
 pub(crate) const LIFETIMES_MAX: usize = 4;
@@ -19,7 +18,6 @@ const DISKS_MAX: usize = 32;
 const DISK_BYTES_MAX: u64 = 1 << 60;
 const NODES_MAX: u64 = 10_000;
 const LIFETIME_MAX: Duration = Duration::from_secs(3650 * 86_400);
-const PRICE_MAX: f64 = 1e9;
 /// How an estimate begins as HTML, JSON and CSV.
 const ESTIMATE_STARTS: [&str; 3] =
     ["<!doctype html>", "{\n  \"report_version\"", "disk_bytes,nodes,"];
@@ -41,6 +39,9 @@ pub struct EstimateArgs {
     /// The name of a field in a JSON or CSV log, such as bytes=response.size; may be repeated.
     #[arg(long = "field", value_name = "FIELD=NAME")]
     pub fields: Vec<FieldName>,
+    /// nginx's log_format or Apache's LogFormat that wrote the log, or @FILE with a configuration.
+    #[arg(long, value_name = "FORMAT")]
+    pub log_format: Option<LogFormats>,
     /// A TOML or JSON file with sites, whose rules for cache keys and lifetimes apply.
     #[arg(long, value_name = "FILE")]
     pub site: Option<PathBuf>,
@@ -62,27 +63,15 @@ pub struct EstimateArgs {
     #[arg(long, value_name = "SIZE", default_value = "1TiB")]
     #[arg(value_parser = size(BUDGET_BYTES_MIN..=DISK_BYTES_MAX))]
     pub node_disk: u64,
+    /// Where the cluster stands.
+    #[command(flatten)]
+    pub placement: Placement,
     /// What traffic and nodes cost.
     #[command(flatten)]
     pub prices: Prices,
     /// Where the report goes.
     #[command(flatten)]
     pub outputs: OutputArgs,
-}
-
-/// Prices in any one currency.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Args, Serialize, JsonSchema)]
-#[command(next_help_heading = "Prices, in any one currency")]
-pub struct Prices {
-    /// The price per GB (10^9 bytes) that the origin or CDN sends.
-    #[arg(long = "price-gb", value_name = "PRICE", value_parser = real(0.0..=PRICE_MAX))]
-    pub per_gb: Option<f64>,
-    /// The price per million requests to the origin or CDN.
-    #[arg(long = "price-requests", value_name = "PRICE", value_parser = real(0.0..=PRICE_MAX))]
-    pub per_million_requests: Option<f64>,
-    /// The price of a node per month, with its disk and its traffic.
-    #[arg(long = "price-node", value_name = "PRICE", value_parser = real(0.0..=PRICE_MAX))]
-    pub per_node_month: Option<f64>,
 }
 
 impl EstimateArgs {
@@ -94,6 +83,7 @@ impl EstimateArgs {
         let limit = |flag: &str, count: usize, max: usize| {
             (count > max, format!("--{flag}: {count} values; give at most {max}"))
         };
+        self.prices.check(self.placement)?;
         let has_fraction = self.lifetimes.iter().any(|it| it.subsec_nanos() > 0);
         UsageError::check([
             limit("lifetime", self.lifetimes.len(), LIFETIMES_MAX),
