@@ -5130,7 +5130,9 @@ spec:
                       nullable: true
                       x-kubernetes-int-or-string: true
                     budget:
-                      description: Replaces the site's `budget`.
+                      description: >-
+                        A budget of its own, with the site's limits where it sets none; `{}` for no
+                        limits.
                       nullable: true
                       properties:
                         bytes_per_s:
@@ -5199,17 +5201,17 @@ spec:
                       nullable: true
                       type: boolean
                     bypass_if:
-                      description: Replaces the site's `bypass_if`.
+                      description: Adds to the site's `bypass_if`.
                       nullable: true
                       properties:
                         headers:
-                          description: Request headers, such as `x-preview` or `x-requested-with=XMLHttpRequest`.
+                          description: Further request headers; `[]` for none, not even the site's.
                           items:
                             type: string
                           nullable: true
                           type: array
                         query:
-                          description: Query parameters, such as `preview` or `action=edit`.
+                          description: Further query parameters; `[]` for none, not even the site's.
                           items:
                             type: string
                           nullable: true
@@ -5225,7 +5227,7 @@ spec:
                       nullable: true
                       type: string
                     client_limits:
-                      description: Replaces the site's `client_limits`.
+                      description: Limits of its own, with the site's rates where it sets none; `{}` for no limits.
                       nullable: true
                       properties:
                         burst_s:
@@ -5304,17 +5306,19 @@ spec:
                       nullable: true
                       x-kubernetes-int-or-string: true
                     cookies:
-                      description: Replaces the site's `cookies`.
+                      description: Replaces the site's `cookies`, but keeps its `bypass`, `drop` and `keep`.
                       nullable: true
                       properties:
                         bypass:
-                          description: Requests with one of these cookies bypass the cache.
+                          description: >-
+                            Further cookies whose requests bypass the cache; `[]` for none, not even the
+                            site's.
                           items:
                             type: string
                           nullable: true
                           type: array
                         drop:
-                          description: Cookies to remove from all requests.
+                          description: Further cookies to remove from all requests; `[]` for none, not even the site's.
                           items:
                             type: string
                           nullable: true
@@ -5326,7 +5330,9 @@ spec:
                           nullable: true
                           type: array
                         keep:
-                          description: The only cookies that stay in requests that use the cache; `[]` removes all.
+                          description: >-
+                            The only cookies that stay in requests that use the cache, instead of the
+                            site's; `[]` removes all.
                           items:
                             type: string
                           nullable: true
@@ -5380,17 +5386,17 @@ spec:
                       nullable: true
                       type: boolean
                     key:
-                      description: Replaces the site's `key`.
+                      description: Replaces the site's `key`, but keeps its `headers`, `cookies` and `scheme`.
                       nullable: true
                       properties:
                         cookies:
-                          description: Cookies in the cache key.
+                          description: Further cookies in the cache key; `[]` for none, not even the site's.
                           items:
                             type: string
                           nullable: true
                           type: array
                         headers:
-                          description: Request headers in the cache key.
+                          description: Further request headers in the cache key; `[]` for none, not even the site's.
                           items:
                             type: string
                           nullable: true
@@ -5402,12 +5408,12 @@ spec:
                           nullable: true
                           type: array
                         query:
-                          description: "Query parameters in the cache key: `\"all\"`, `\"none\"`, or a list of names. Default: \"all\"."
+                          description: "Query parameters in the cache key: `\"all\"`, `\"none\"`, or a list of names."
                           nullable: true
                           pattern: ^(all|none)$
                           x-kubernetes-preserve-unknown-fields: true
                         scheme:
-                          description: Cache `http` and `https` separately.
+                          description: Cache `http` and `https` separately; by default as the site does.
                           nullable: true
                           type: boolean
                         sort:
