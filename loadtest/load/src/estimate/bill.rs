@@ -7,15 +7,20 @@
 
 use schemars::JsonSchema;
 use serde::Serialize;
+use shoal_http::caching::parts::PART_BYTES;
 
+use super::key_sample::KeySample;
 use super::volume::TrafficVolume;
 use crate::scenario::prices::{CdnPosition, Placement, Prices};
+use crate::workload::trace::{LoggedKind, LoggedResponse};
 
 const GB: f64 = 1e9;
 const MILLION: f64 = 1e6;
 const SUPER_NODES: f64 = 3.0;
 /// A store leaves a tenth of its disk free.
 const DISK_USED_SHARE: f64 = 0.9;
+/// A node keeps the parts that it has read, so many short ranges do not each cost a part.
+const READ_FACTOR_MAX: f64 = 2.0;
 
 /// A cluster and its traffic in 30 days.
 #[derive(Clone, Copy, Debug)]
@@ -27,6 +32,8 @@ pub(super) struct MonthlyUsage {
     pub(super) offloaded_max: TrafficVolume,
     /// The bytes that nodes fetch to store them.
     pub(super) filled_bytes: f64,
+    /// The result of [`compute_read_factor`].
+    pub(super) read_factor: f64,
     pub(super) disk_bytes: u64,
     pub(super) nodes: u64,
 }
@@ -185,11 +192,31 @@ fn bill_server(
     ]
 }
 
+/// The bytes that a node reads per byte that it sends. For a range, it reads whole parts.
+pub(super) fn compute_read_factor(sample: &KeySample) -> f64 {
+    let (mut read_bytes, mut sent_bytes) = (0.0, 0.0);
+    for run in &sample.runs {
+        let LoggedResponse { kind, bytes, size_bytes } = run.response;
+        let read = match kind {
+            LoggedKind::Range { first } => {
+                let end = (first + bytes).next_multiple_of(PART_BYTES).min(size_bytes);
+                end.saturating_sub(first - first % PART_BYTES).max(bytes)
+            }
+            _ => bytes,
+        };
+        read_bytes += read as f64 * f64::from(run.count);
+        sent_bytes += bytes as f64 * f64::from(run.count);
+    }
+    (read_bytes / f64::max(sent_bytes, 1.0)).clamp(1.0, READ_FACTOR_MAX)
+}
+
 /// A low and a cautious figure. In the latter, every fill is copied to another zone, and every hit is read
 /// from the object's owner.
 fn estimate_zone_traffic_gb(usage: MonthlyUsage, zones: u64) -> (f64, f64) {
     let others = (zones - 1) as f64;
-    let read_bytes = usage.offloaded.bytes.max(0.0) * others / zones as f64;
+    let cacheable_bytes = usage.offloaded.bytes + usage.filled_bytes;
+    let hit_bytes = (cacheable_bytes * usage.read_factor - usage.filled_bytes).max(0.0);
+    let read_bytes = hit_bytes * others / zones as f64;
     let cautious_bytes = read_bytes + usage.filled_bytes * others.min(1.0);
     ((usage.filled_bytes * others).min(cautious_bytes) / GB, cautious_bytes / GB)
 }

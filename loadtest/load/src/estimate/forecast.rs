@@ -5,7 +5,7 @@ use std::io::{Write, stderr};
 use anyhow::{Context, Result, ensure};
 use shoal_eviction::BUDGET_BYTES_MIN;
 
-use super::bill::{MonthlyBill, MonthlyUsage};
+use super::bill::{MonthlyBill, MonthlyUsage, compute_read_factor};
 use super::caveats::list_caveats;
 use super::document::{
     ClusterEstimate, EstimateReport, LogTotals, OffloadLimit, OriginPeaks, PeakRate, REPORT_VERSION,
@@ -171,6 +171,7 @@ impl Forecast<'_> {
             offloaded: self.compute_offloaded(totals, index).scale(factor),
             offloaded_max: self.compute_offloaded(&self.unlimited, index).scale(factor),
             filled_bytes: totals.fills.bytes * factor,
+            read_factor: compute_read_factor(&self.survey.sample),
             disk_bytes,
             nodes: self.args.count_nodes(disk_bytes),
         };

@@ -198,7 +198,7 @@ pub struct ThresholdLimits {
     /// Minimum percentage of the received bytes that the origin did not have to send.
     #[arg(long = "min-offload", value_name = "PCT", value_parser = real(0.0..=100.0))]
     pub offload_min_pct: Option<f64>,
-    /// Maximum median time to the last byte; in all percentiles, a timeout exceeds any limit.
+    /// Maximum median time to the last byte; timeouts count in all percentiles.
     #[arg(long = "max-p50", value_name = "TIME", value_parser = latency())]
     pub p50_max: Option<Duration>,
     /// Maximum 99th percentile of the time to the last byte.
@@ -210,7 +210,7 @@ pub struct ThresholdLimits {
     /// Minimum verified requests per second over the whole run.
     #[arg(long = "min-rate", value_name = "N", value_parser = real(0.0..=1e9))]
     pub rate_min_per_s: Option<f64>,
-    /// Minimum percentage of requests with a verified 2xx or 304; 0 also allows a run without any body.
+    /// Minimum percentage of requests with a verified 2xx or 304.
     #[arg(long = "min-content", value_name = "PCT", default_value = "50")]
     #[arg(value_parser = real(0.0..=100.0))]
     pub content_min_pct: f64,
