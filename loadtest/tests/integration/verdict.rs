@@ -37,22 +37,27 @@ async fn a_run_without_requests_or_content_does_not_pass() {
 }
 
 #[tokio::test]
-async fn a_trace_must_be_replayed_to_its_end() {
+async fn a_trace_must_be_replayed_to_its_end_or_for_a_given_duration() {
     let origin = RunningTestOrigin::plain().await;
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, "a,9,0\nb,9,0\nc,9,100\nd,9,100\n").unwrap();
-    let line = format!("run --edge {} --seed {SEED} --duration 1s --json", origin.url());
-    for (flags, expected) in [
+    let trace = file.path().display();
+    let line = format!("run --edge {} --seed {SEED} --json --trace {trace}", origin.url());
+    let cases = [
         ("", &["partial_trace"][..]),
         ("--share 1/2", &["partial_trace"]),
         ("--workers 2", &["partial_trace"]),
         ("--allow-early-end", &[]),
+        ("--duration 1s", &[]),
         ("--trace-speed 1000", &[]),
         ("--trace-speed 1000 --share 1/2", &[]),
-    ] {
-        let output = loadtest(&format!("{line} --trace {} {flags}", file.path().display())).await;
-        assert_eq!(list_reasons(&output), expected, "{flags}");
-    }
+    ];
+    // Side by side, since a run may last for the default duration.
+    let line = &line;
+    let runs = cases.map(|(flags, expected)| async move {
+        assert_eq!(list_reasons(&loadtest(&format!("{line} {flags}")).await), expected, "{flags}");
+    });
+    futures::future::join_all(runs).await;
 }
 
 #[tokio::test]

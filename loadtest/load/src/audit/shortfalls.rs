@@ -16,7 +16,7 @@ use crate::units::{show_count, show_counted, show_duration, show_period};
 pub enum ShortfallKind {
     /// A signal stopped the run.
     Interrupted,
-    /// `--duration` ended before the trace.
+    /// The default `--duration` ended before the trace.
     PartialTrace,
     /// Requests were cut off, so their results are unknown.
     Unfinished,
@@ -58,16 +58,17 @@ pub(super) fn list_shortfalls(outcome: &LoadOutcome, scenario: &RunScenario) -> 
             ShortfallKind::Interrupted,
             format!(
                 "the run was stopped after {} of {}; {allow}",
-                show_period(outcome.elapsed.min(load.duration).as_secs_f64()),
-                show_duration(load.duration)
+                show_period(outcome.elapsed.min(load.duration()).as_secs_f64()),
+                show_duration(load.duration())
             ),
         ),
         (
-            must_end && !outcome.interrupted && due < planned,
+            must_end && !outcome.interrupted && load.duration.is_none() && due < planned,
             ShortfallKind::PartialTrace,
             format!(
-                "--duration {} ended after {} of the trace's {} requests; raise it or, {allow}",
-                show_duration(load.duration),
+                "the default of {} ended after {} of the trace's {} requests; set --duration to \
+                 the time that you want to replay",
+                show_duration(load.duration()),
                 show_count(due),
                 show_count(planned)
             ),

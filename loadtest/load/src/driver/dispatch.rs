@@ -93,7 +93,7 @@ impl LoadRun {
             return Some(permit);
         }
         self.ledger.lock().held_back += 1;
-        let last = self.clock.at(self.scenario.load.duration + self.scenario.load.timeout);
+        let last = self.clock.at(self.scenario.load.duration() + self.scenario.load.timeout);
         tokio::time::timeout_at(last, Arc::clone(in_flight).acquire_owned()).await.ok()?.ok()
     }
 
@@ -117,7 +117,7 @@ impl LoadRun {
             let alive_guard = alive.clone();
             requests.spawn(async move {
                 while !run.signals.stop.is_cancelled()
-                    && run.clock.now() < run.scenario.load.duration
+                    && run.clock.now() < run.scenario.load.duration()
                 {
                     let due = all.lock().next_at(run.clock.now());
                     let Some(due) = due else { break };
@@ -131,7 +131,7 @@ impl LoadRun {
         drop(alive);
         tokio::select! {
             () = self.signals.stop.cancelled() => {}
-            () = tokio::time::sleep_until(self.clock.at(load.duration)) => {}
+            () = tokio::time::sleep_until(self.clock.at(load.duration())) => {}
             _ = all_exited.recv(), if own > 0 => {}
         }
     }

@@ -95,7 +95,7 @@ impl ProgressDisplay {
         match (scenario.worker, scenario.follow) {
             (Some(_), _) => Self::Parent,
             (None, true) => Self::Json,
-            (None, false) if stderr().is_terminal() => Self::Bar(bar(scenario.load.duration)),
+            (None, false) if stderr().is_terminal() => Self::Bar(bar(scenario.load.duration())),
             (None, false) => Self::Lines,
         }
     }

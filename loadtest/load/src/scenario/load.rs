@@ -12,6 +12,7 @@ use super::{SizeMix, run};
 use crate::workload::trace::{FieldName, LogFormats};
 
 const MS: Duration = Duration::from_millis(1);
+const DURATION_DEFAULT: Duration = Duration::from_secs(30);
 
 /// How requests are spread over time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, JsonSchema)]
@@ -89,11 +90,11 @@ impl FromStr for Share {
 #[derive(Clone, Debug, PartialEq, Args, Serialize, JsonSchema)]
 #[command(next_help_heading = "Load")]
 pub struct LoadArgs {
-    /// How long requests are sent.
-    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = time(MS..=run::DURATION_MAX))]
-    #[serde(rename = "duration_ms", serialize_with = "values::ms")]
+    /// How long requests are sent [default: 30s].
+    #[arg(long, value_name = "TIME", value_parser = time(MS..=run::DURATION_MAX))]
+    #[serde(rename = "duration_ms", serialize_with = "serialize_duration")]
     #[schemars(with = "u64")]
-    pub duration: Duration,
+    pub duration: Option<Duration>,
     /// Requests per second, unless the shape sets its own rates.
     #[arg(long = "rate", value_name = "N", default_value = "200", value_parser = real(run::RATES_PER_S))]
     pub rate_per_s: f64,
@@ -170,7 +171,19 @@ pub struct LoadArgs {
     pub share: Option<Share>,
 }
 
+fn serialize_duration<S: Serializer>(
+    given: &Option<Duration>,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    values::ms(&given.unwrap_or(DURATION_DEFAULT), serializer)
+}
+
 impl LoadArgs {
+    /// `--duration`, or its default.
+    pub fn duration(&self) -> Duration {
+        self.duration.unwrap_or(DURATION_DEFAULT)
+    }
+
     /// Whether the run requests the user's own URLs, whose bytes it cannot predict.
     pub fn is_own_site(&self) -> bool {
         self.real_paths || self.urls.is_some()

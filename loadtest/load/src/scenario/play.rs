@@ -147,7 +147,7 @@ impl PlayScenario {
     /// When the scenario is invalid.
     pub fn read(file: &str, text: &str, set: &[String]) -> Result<Self, UsageError> {
         let scenario = Self::read_for_load(file, text, set)?;
-        let duration = scenario.load.load.duration;
+        let duration = scenario.load.load.duration();
         match scenario.faults.iter().find(|fault| fault.ends() >= duration) {
             Some(ScenarioFault { number, .. }) => Err(UsageError::new(format!(
                 "{file}: fault {number}: it begins or ends after the load's end; load.duration is \

@@ -214,7 +214,7 @@ pub struct ThresholdLimits {
     #[arg(long = "min-content", value_name = "PCT", default_value = "50")]
     #[arg(value_parser = real(0.0..=100.0))]
     pub content_min_pct: f64,
-    /// Let a run pass although a signal stopped it, or --duration cut its trace short.
+    /// Let a run pass although a signal stopped it, or the default --duration cut its trace short.
     #[arg(long = "allow-early-end")]
     pub allows_early_end: bool,
 }
@@ -317,7 +317,8 @@ impl EdgeArgs {
 
 impl LoadArgs {
     fn check(&mut self, http2: bool) -> Result<(), UsageError> {
-        let Self { ranges_pct: ranges, conditionals_pct: conditionals, duration, .. } = *self;
+        let Self { ranges_pct: ranges, conditionals_pct: conditionals, .. } = *self;
+        let duration = self.duration();
         let (burst, first) = match &self.shape {
             Shape::Burst { every, times, .. } => (self.rate_per_s * times, *every),
             Shape::Flash { at, .. } => (0.0, *at),

@@ -80,7 +80,7 @@ impl Workload {
         let arrivals: Box<dyn Iterator<Item = ScheduledArrival> + Send> = match trace.clone() {
             Some(trace) if !trace.timestamps.is_empty() => {
                 let speed = load.trace_speed.unwrap_or(1.0);
-                let end = load.duration;
+                let end = load.duration();
                 Box::new((0..trace.timestamps.len()).map_while(move |number| {
                     let at = trace.timestamps[number].as_secs_f64() / speed;
                     let at = Duration::try_from_secs_f64(at).ok().filter(|at| *at < end)?;
@@ -89,7 +89,13 @@ impl Workload {
             }
             _ => {
                 let rng = stream(scenario, RngStream::Arrivals);
-                Box::new(arrivals(&load.shape, load.rate_per_s, load.duration, load.arrivals, rng))
+                Box::new(arrivals(
+                    &load.shape,
+                    load.rate_per_s,
+                    load.duration(),
+                    load.arrivals,
+                    rng,
+                ))
             }
         };
         let objects: ObjectSequence = match (trace.clone(), load.popularity) {

@@ -17,7 +17,7 @@ const EDGE: &str = "--edge http://a:1";
 fn the_defaults_are_the_documented_ones() {
     let scenario = parse(EDGE).unwrap();
     assert_eq!(scenario.edges.edge, ["http://a:1".parse().unwrap()]);
-    assert_eq!(scenario.load.duration, Duration::from_secs(30));
+    assert_eq!(scenario.load.duration(), Duration::from_secs(30));
     assert_eq!(scenario.load.timeout, Duration::from_secs(30));
     assert!((scenario.load.rate_per_s - 200.0).abs() < f64::EPSILON);
     assert_eq!(scenario.load.catalog.objects, 400);

@@ -140,13 +140,13 @@ impl ParsedTrace {
     /// If the trace's times reach beyond the run: a sentence with the flag that makes them fit.
     pub(crate) fn describe_overrun(&self, load: &LoadArgs) -> Option<String> {
         let period_s = self.timestamps.last()?.as_secs_f64();
-        let speed = period_s / load.duration.as_secs_f64();
+        let speed = period_s / load.duration().as_secs_f64();
         (load.closed_clients.is_none() && speed >= load.trace_speed.unwrap_or(1.0)).then(|| {
             format!(
                 "the trace covers {}, and the run ends after {}; to replay all of it, raise \
                  --duration, or use --trace-speed {}",
                 show_period(period_s),
-                show_duration(load.duration),
+                show_duration(load.duration()),
                 speed.floor() + 1.0
             )
         })
