@@ -52,7 +52,7 @@ impl ProofSettings {
                 .filter(|s| !s.is_empty())
                 .collect(),
             versions: [
-                variable("E2E_VERSION", "0.3.0"),
+                variable("E2E_VERSION", "0.4.0"),
                 variable("E2E_NEXT", env!("CARGO_PKG_VERSION")),
             ],
             release_chart: variable("E2E_RELEASE_CHART", &crate::steps::chart()),
