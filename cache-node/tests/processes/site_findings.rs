@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::common::{
-    AfterReply, Client, Cluster, ScriptedOrigin, Site, free_port, run, share_cluster, until,
+    AfterReply, Client, Cluster, ScriptedOrigin, Site, free_port, run, share_cluster, shoal, until,
 };
 
 const DEADLINE: Duration = Duration::from_secs(45);
@@ -192,7 +192,7 @@ fn a_finding_is_shown_everywhere_and_ends_with_its_cause() {
     let mut findings = health["findings"].as_array().unwrap().iter();
     let found = findings.find(|it| it["message"].as_str().unwrap().starts_with(&message)).unwrap();
     assert!(found["code"] == "site_loops" && health["level"] == "critical", "{health}");
-    let text = cluster.control("node-1", &["status"]).output;
+    let text = run(&mut shoal(&["status", "--admin", cluster.admin_url("node-1")])).output;
     let line = text.lines().find(|line| line.starts_with(&message)).unwrap();
     assert!(line.contains("60 of 60 responses") && line.contains("forwarded.trust"), "{line}");
     let series = until("the finding is exported", DEADLINE, || find_series(&cluster, &site));

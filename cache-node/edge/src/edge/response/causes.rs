@@ -150,8 +150,8 @@ pub(crate) fn count_cause(
     };
     let Some(cause) = cause else { return source };
     edge.metrics.count_for_site(site.label(), |counters| counters.causes.count(cause.name));
-    let is_stored =
-        matches!(source, ResponseSource::Memory | ResponseSource::Disk | ResponseSource::Peer);
+    // Requests that follow a fill have the source `Origin`, but cause no request to it.
+    let is_stored = source != ResponseSource::Pass;
     let is_useless = status.is_server_error() || cause.problem == SiteProblem::Loop;
     if is_stored && is_useless { ResponseSource::Edge } else { source }
 }
