@@ -90,6 +90,11 @@ impl IpRange {
         (first & mask == first).then_some(Self { first, mask })
     }
 
+    /// Whether it has fewer addresses than `other`.
+    pub(super) fn is_smaller_than(&self, other: &Self) -> bool {
+        self.mask > other.mask
+    }
+
     /// Whether the range contains the address; IPv4 addresses also match in their mapped form.
     pub fn contains(&self, address: IpAddr) -> bool {
         number(address) & self.mask == self.first
@@ -134,7 +139,16 @@ impl PurgeRules {
         self.pass_tags_to.iter().any(|range| range.contains(address))
     }
 
-    /// Whether a client may purge because of its trusted address.
+    /// Whether `from` names the sender. A smaller range of `proxies` names it more exactly, as a proxy,
+    /// whose requests are its visitors' even without a header that says so.
+    pub fn allows_sender(&self, sender: IpAddr, proxies: &[IpRange]) -> bool {
+        let is_proxy = |listed: &IpRange| {
+            proxies.iter().any(|proxy| proxy.contains(sender) && proxy.is_smaller_than(listed))
+        };
+        self.from.iter().any(|listed| listed.contains(sender) && !is_proxy(listed))
+    }
+
+    /// Whether `from` contains the address.
     pub fn allows(&self, client: IpAddr) -> bool {
         self.from.iter().any(|range| range.contains(client))
     }

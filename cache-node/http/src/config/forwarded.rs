@@ -174,6 +174,11 @@ impl ForwardedRules {
         (self.trusts(connection) && client == first && !self.trusts(client)).then_some(client)
     }
 
+    /// The address ranges of trusted proxies.
+    pub fn proxies(&self) -> &[IpRange] {
+        &self.trust
+    }
+
     fn trusts(&self, address: IpAddr) -> bool {
         self.trust.iter().any(|range| range.contains(address))
     }

@@ -206,7 +206,8 @@ fn authorized_caller(
     scopes: &BTreeSet<&str>,
 ) -> Option<String> {
     let site = &request.site;
-    if request.purge_sender.is_some_and(|sender| site.purge.allows(sender)) {
+    let is_listed = |sender| site.purge.allows_sender(sender, site.forwarded.proxies());
+    if request.purge_sender.is_some_and(is_listed) {
         return Some(BY_ADDRESS.to_owned());
     }
     let TokenPurges(authorize) = edge.token_purges.as_ref()?;

@@ -147,6 +147,16 @@ async fn a_forwarded_request_never_has_the_rights_of_its_proxy() {
 }
 
 #[tokio::test]
+async fn a_proxy_that_adds_no_header_has_no_rights_by_a_wider_range() {
+    for (from, trust, status) in [("/8", "/32", 403), ("/32", "/8", 404), ("/32", "/32", 404)] {
+        let range = |bits| if bits == "/8" { "127.0.0.0/8" } else { "127.0.0.1" };
+        let keys =
+            format!("purge.from = [{:?}]\nforwarded.trust = [{:?}]", range(from), range(trust));
+        assert_eq!(start_rig(&keys).await.send(PURGE).await.status(), status, "{keys}");
+    }
+}
+
+#[tokio::test]
 async fn combined_log_has_the_trusted_address_and_a_redacted_referer() {
     let rig = start_rig(&format!("{TRUST}rights.credential_parameters = [\"md5\"]")).await;
     let folder = tempfile::tempdir().unwrap();
