@@ -68,7 +68,10 @@ pub(super) fn edit_site(
         let mut list = site.read_filled_list(name, &key);
         if adds {
             assignment::insert(&mut site.given, &key, items.clone().into());
-            add_items(&key, &mut list, items);
+            add_items(&key, &mut list, items.clone());
+            if key == "path" {
+                site.notes.extend(items.iter().filter_map(|rule| find_hidden_bypass(&list, rule)));
+            }
         } else {
             remove_items(&key, &mut list, &items)?;
         }
@@ -137,19 +140,48 @@ fn read_list(keys: &Map<String, Value>, key: &str) -> Vec<Value> {
 }
 
 /// The first path rule that matches applies, so new rules go first. A rule for the same paths is
-/// replaced where it stands.
+/// replaced where it stands, but keeps its `bypass` unless the new one names that key.
 fn add_items(key: &str, list: &mut Vec<Value>, items: Vec<Value>) {
     let is_rule = key == "path";
     let mut position = if is_rule { 0 } else { list.len() };
-    for item in items {
+    for mut item in items {
         match list.iter_mut().find(|it| **it == item || (is_rule && has_same_paths(it, &item))) {
-            Some(known) => *known = item,
+            Some(known) => {
+                if is_rule
+                    && known["bypass"] == true
+                    && let Value::Object(rule) = &mut item
+                {
+                    rule.entry("bypass").or_insert(true.into());
+                }
+                *known = item;
+            }
             None => {
                 list.insert(position, item);
                 position += 1;
             }
         }
     }
+}
+
+/// Warns if an `added` rule precedes rules with `bypass`, and may take some of their paths.
+fn find_hidden_bypass(rules: &[Value], added: &Value) -> Option<String> {
+    if has_deny(added) || !added["bypass"].is_null() {
+        return None;
+    }
+    let may_overlap = |rule: &Value| match (rule["prefix"].as_str(), added["prefix"].as_str()) {
+        (Some(one), Some(other)) => one.starts_with(other) || other.starts_with(one),
+        _ => true,
+    };
+    let later = rules.iter().skip_while(|rule| *rule != added);
+    let hidden: Vec<_> = later.filter(|rule| rule["bypass"] == true && may_overlap(rule)).collect();
+    (!hidden.is_empty()).then(|| {
+        format!(
+            "warning: the rule for {} comes first, so its paths are cached even if they match the \
+             rules with bypass for {}; add those again after path-= to put them first",
+            describe_paths([added]),
+            describe_paths(hidden)
+        )
+    })
 }
 
 /// A table removes all entries that have its keys and values.
@@ -208,6 +240,18 @@ mod tests {
 
     fn list_globs(keys: &Map<String, Value>) -> Vec<&str> {
         keys["path"].as_array().unwrap().iter().map(|it| it["glob"].as_str().unwrap()).collect()
+    }
+
+    #[test]
+    fn an_added_rule_ends_no_bypass_silently() {
+        let first: &[&str] = &["preset=npm", "path+={prefix='/account/', bypass=true}"];
+        let (keys, notes) = run(&[first, &["path+={prefix='/account/', max_upload_bytes=9}"]]);
+        assert_eq!((&keys["path"][0]["bypass"], &*notes), (&json!(true), ""));
+        let (keys, _) = run(&[first, &["path+={prefix='/account/', bypass=false}"]]);
+        assert_ne!(keys["path"][0]["bypass"], true);
+        let (_, notes) = run(&[first, &["path+={extensions=['pdf'], ttl.default_s=60}"]]);
+        assert!(notes.contains("bypass for \"/account/\""), "{notes}");
+        assert_eq!(run(&[first, &["path+={prefix='/news/', ttl.default_s=60}"]]).1, "");
     }
 
     #[test]
