@@ -17,7 +17,8 @@ use shoal_http::keys::purge_target::{check_url, read_tag};
 use shoal_http::keys::resolved_url::{self, ResolvedUrl};
 use shoal_http::keys::tags::split_tags;
 use shoal_http::names::{
-    CallerLogin, Expander, LoginRecipient, NAMES_MAX, NameSpec, redact_message, redact_name,
+    CallerLogin, Expander, LoginRecipient, NAMES_MAX, NameSpec, is_name, redact_message,
+    redact_name,
 };
 use shoal_proto::limits::FENCES_MAX;
 use shoal_swarm::Sealer;
@@ -164,6 +165,9 @@ impl ContentCalls {
         }
         let spec: NameSpec = ControlCall::parse_part(purge)?;
         let expander = self.check_name(&spec, login)?;
+        if !is_name(&spec.name) {
+            check_url(&spec.name).map_err(invalid_url_error)?;
+        }
         let prefixes = expander.list_prefixes().map_err(invalid_url_error)?;
         if prefixes.is_empty() {
             return Ok(CheckedPurge::Name(Box::new(expander)));

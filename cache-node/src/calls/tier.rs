@@ -6,9 +6,12 @@ use bytes::Bytes;
 use shoal_proto::RpcError;
 use shoal_proto::wire::v1;
 
-use crate::directory::Directory;
+use crate::directory::{Directory, FenceRule, Matcher};
 use crate::history::HistoryWriter;
 use crate::supernode::SuperNode;
+
+/// How long a change of a site waits for the nodes to mark its objects, in milliseconds.
+const EXPIRY_WAIT_MS: u32 = 500;
 
 /// This member's access to the tier, for calls about sites and the index: a node forwards these
 /// calls, a super-node executes them.
@@ -41,6 +44,15 @@ impl TierCalls {
         match &self.access {
             TierAccess::Node(directory) => directory.change_sites(change).await,
             TierAccess::SuperNode(node) => node.change_sites(change).await,
+        }
+    }
+
+    /// Marks all objects of a site as stale. Its pins stay.
+    pub(crate) async fn expire_site(&self, name: &str) -> Result<(), RpcError> {
+        let rule = FenceRule { matcher: Matcher::Site(name.to_owned()), soft: true };
+        match &self.access {
+            TierAccess::Node(node) => node.purge_together(&[rule], EXPIRY_WAIT_MS).await.map(drop),
+            TierAccess::SuperNode(node) => node.commit_fence(&rule, EXPIRY_WAIT_MS).await,
         }
     }
 

@@ -5,6 +5,7 @@
 //! written in one change or not at all. A caller can take over hosts only from sites that it may
 //! change.
 
+use futures::future::try_join_all;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use shoal_http::config::ownership::find_owner;
@@ -14,6 +15,7 @@ use shoal_proto::limits::{SITE_BYTES_MAX, SITES_BYTES_MAX, SITES_MAX};
 use shoal_proto::wire::v1::{self, SiteSource};
 
 use super::lost::is_provisional;
+use super::moves::has_moved;
 use super::preview::{SitePreview, SitePreviews};
 use super::read_hosts;
 use crate::admin::tokens::Target;
@@ -157,6 +159,9 @@ impl TierCalls {
         let mut table = self.read_sites().await?;
         for _ in 0..TRIES_MAX {
             let (put, drop) = plan(&table)?;
+            // First, so that no object is reachable again before it is stale.
+            let moved = put.iter().filter(|site| has_moved(find(&table, &site.name), site));
+            try_join_all(moved.map(|site| self.expire_site(&site.name))).await?;
             let change = v1::ChangeSites { base: table.revision, put, drop, ..Default::default() };
             let events =
                 PendingSiteEvents::begin(&self.history, call.caller(), &table.sites, &change).await;

@@ -7,6 +7,7 @@
 //! | `mod` | [`SiteKeeper`]: receives sites, writes them to disk, adds the file's to the index |
 //! | `served` | PURE: which sites of table and file are served |
 //! | `lost` | PURE: the changes that a recovered index lacks |
+//! | `moves` | PURE: the changes that give a site other cache keys |
 //! | `disk` | the file with the last known table |
 //! | `calls` | the control calls |
 //! | `preview` | PURE: what a change would do |
@@ -18,6 +19,7 @@
 mod calls;
 mod disk;
 mod lost;
+mod moves;
 pub(crate) mod preview;
 mod served;
 #[cfg(test)]

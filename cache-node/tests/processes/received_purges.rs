@@ -99,6 +99,31 @@ fn a_purge_that_fails_without_a_quorum_is_completed_later() {
 }
 
 #[test]
+fn a_rollback_of_the_origin_brings_no_purged_page_back() {
+    let [blue, green] = [VersionedOrigin::start(), VersionedOrigin::start()];
+    let cluster = share_cluster(3);
+    let site = cluster.add_site(blue.url());
+    let control = |member, words: &[&str]| {
+        let finished = cluster.control(member, words);
+        assert_eq!(finished.code, Some(0), "{words:?}: {}", finished.errors);
+    };
+    for member in ["node-1", "super-0"] {
+        let switch_to = |origin: &VersionedOrigin| {
+            control(member, &["site", "set", site.name(), &format!("origin={}", origin.url())]);
+        };
+        let target = format!("/{member}");
+        store_pages(&cluster, &site, std::slice::from_ref(&target));
+        switch_to(&green);
+        let version = blue.change();
+        control(member, &["purge", &site.url(&target)]);
+        switch_to(&blue);
+        for node in 0..3 {
+            assert_eq!(parse_version(&site.edge(node).get(&target).unwrap().body), version);
+        }
+    }
+}
+
+#[test]
 fn the_api_refuses_patterns_like_the_command() {
     let origin = VersionedOrigin::start();
     let cluster = share_cluster(3);
@@ -113,6 +138,7 @@ fn the_api_refuses_patterns_like_the_command() {
         json!({ "url": site.url("/news/*") }),
         json!({ "url": site.url("/news/*.html") }),
         json!({ "prefix": site.url("/news/*") }),
+        json!({ "name": site.url("/news/*") }),
         json!({ "tag": "news-*", "site": site.name() }),
     ] {
         let reply = call(&purge);

@@ -11,6 +11,7 @@ use http::header::{CONTENT_LENGTH, TRANSFER_ENCODING};
 use http::{HeaderMap, HeaderName, Method};
 
 use super::purge_pattern::{self, PathPatternMatch};
+use super::purge_target;
 use super::tags::{compound_tags, split_tags};
 
 /// Most prefixes and tags in one request.
@@ -193,8 +194,7 @@ impl PurgeRequest<'_> {
         }
         let path = self.path();
         let mut is_regex = false;
-        let is_pattern =
-            self.method.as_str() == "BAN" || path.contains(".*") || path.ends_with('*');
+        let is_pattern = self.method.as_str() == "BAN" || purge_target::is_pattern(path);
         let kinds = self.headers.iter().filter(|(name, _)| name.as_str().ends_with("purge-method"));
         for (name, kind) in kinds {
             match kind.as_bytes().to_ascii_lowercase().as_slice() {
@@ -349,6 +349,9 @@ mod tests {
             ("PURGE /\nX-Shop-Tags: a", "x-shop-tags"),
             ("BAN /\nX-Ban-Expression: obj.status == 404", "x-ban-expression"),
             ("PURGE /img/.*\\.png", "the request's path"),
+            ("PURGE /news/*.html", "the request's path"),
+            ("PURGE /*/a.html", "the request's path"),
+            ("PURGE /news/.+", "the request's path"),
             ("BAN /\nX-Url: \\.css$", "x-url"),
             ("BAN /\nX-Url: ^/news", "x-url"),
             ("BAN /\nX-Url: /a|/b", "x-url"),

@@ -6,6 +6,13 @@ use super::resolved_url::ResolveError;
 /// An asterisk beside one of these characters is meant as a wildcard, as in `/img/*.png`.
 const WILDCARD_NEIGHBOURS: [&str; 4] = ["/*", "*/", ".*", "*."];
 
+/// Whether a path is meant as a pattern.
+pub(super) fn is_pattern(path: &str) -> bool {
+    path.ends_with('*')
+        || path.ends_with("/.+")
+        || WILDCARD_NEIGHBOURS.iter().any(|it| path.contains(it))
+}
+
 /// Checks a URL or a prefix.
 ///
 /// # Errors
@@ -24,14 +31,17 @@ pub fn check_url(url: &str) -> Result<(), ResolveError> {
     let host_at = without_query.find("://").map_or(0, |at| at + 3);
     let path_at = without_query[host_at..].find('/').map_or(without_query.len(), |at| host_at + at);
     let path = &without_query[path_at..];
-    if !url.ends_with('*') && !WILDCARD_NEIGHBOURS.iter().any(|it| path.contains(it)) {
+    if !url.ends_with('*') && !is_pattern(path) {
         return Ok(());
     }
-    let folder =
-        path.find('*').and_then(|at| path[..at].rfind('/')).map_or(path.len(), |at| at + 1);
+    let folder = path
+        .find('*')
+        .or(path.rfind("/.+").map(|at| at + 1))
+        .and_then(|at| path[..at].rfind('/'))
+        .map_or(path.len(), |at| at + 1);
     let prefix = &without_query[..path_at + folder];
     refuse(
-        "has an asterisk, which is not a wildcard",
+        "has a pattern, which is not a wildcard in a URL",
         format!("purge the prefix {prefix} instead, or write %2A for a real asterisk"),
     )
 }
@@ -63,6 +73,7 @@ mod tests {
             ("http://d/a/**", "http://d/a/"),
             ("http://d/a/b*", "http://d/a/"),
             ("http://d/a/.*", "http://d/a/"),
+            ("http://d/a/.+", "http://d/a/"),
             ("http://d/a/*.png", "http://d/a/"),
             ("http://d/a/b-*.png?v=1", "http://d/a/"),
             ("http://d/*/a", "http://d/"),

@@ -7,9 +7,20 @@ use shoal_proto::limits::WRITE_DEADLINE_MS;
 use shoal_proto::wire::v1::{self, command::Command};
 use shoal_proto::{ErrorKind, RpcError};
 
+use super::super::SuperNode;
 use super::super::environment::SuperNodeEnv;
 use super::{deliver, witnessed};
 use crate::fences::FenceRule;
+
+impl SuperNode {
+    /// Commits a fence for a call that this super-node has received, and waits at most `wait_ms` for the members.
+    ///
+    /// # Errors
+    /// When the fence could not be committed in time.
+    pub async fn commit_fence(&self, fenced: &FenceRule, wait_ms: u32) -> Result<(), RpcError> {
+        purge(self, fenced, wait_ms).await.map(drop)
+    }
+}
 
 /// Purges what `fenced` covers; returns when no member can serve it any more. Unless `wait_ms` is 0, it
 /// waits at most that long for the members, which receive the fence in any case.
