@@ -137,3 +137,78 @@ async fn a_named_format_comes_from_a_file_or_stays_out_of_the_report() {
         assert!(!report.to_string().contains("SECRET"), "{report}");
     }
 }
+
+/// A log whose requests begin after `delay_s`, and are `step_s` apart.
+fn generate_site(host: &str, bytes: u64, delay_s: u64, step_s: u64) -> String {
+    generate_log(|n| {
+        let time = START_S + delay_s + n * step_s;
+        json!({ "host": host, "target": format!("/{}", n % 9), "bytes": bytes, "time": time })
+    })
+}
+
+#[tokio::test]
+async fn a_bill_from_an_unevenly_covered_or_short_period_is_called_unreliable() {
+    let main = generate_site("a.test", 50_000, 0, STEP_S);
+    let small = generate_site("b.test", 10, 0, 9 * STEP_S);
+    let large = generate_site("b.test", 200_000, 0, 9 * STEP_S);
+    let later = generate_site("a.test", 50_000, REQUESTS * STEP_S, STEP_S);
+    for (files, wanted) in [
+        (vec![("a.log", main.clone()), ("b.log", large)], Some("One log covers")),
+        (vec![("a.log", main.clone() + &small)], Some("little or no traffic on")),
+        (vec![("a.log", generate_site("a.test", 50_000, 0, 120))], Some("for the whole month")),
+        (vec![("a.log", main), ("b.log", later)], None),
+    ] {
+        let out = run(&files, "--price-gb 1").await.out;
+        assert_eq!(out.contains("Do not rely on this bill"), wanted.is_some(), "{out}");
+        let Some(wanted) = wanted else { continue };
+        let report = estimate(&files, "--price-gb 1").await;
+        assert!(find_first_warning(&report).contains(wanted), "{}", report["warnings"]);
+    }
+}
+
+#[tokio::test]
+async fn the_host_is_the_site_and_not_the_server() {
+    for (server, key) in [("192.0.2.1", "http_host"), ("web", "vhost"), ("::1", "server_name")] {
+        let log = generate_log(
+            |n| json!({ "host": server, (key): format!("{}.test", n % 2), "target": format!("/{}", n / 2) }),
+        );
+        assert_eq!(find_offload_pct(&estimate(&[("log", log)], "").await), 0.0, "{key}");
+    }
+    for (host, wanted) in [("_", "has no host"), ("192.0.2.1", "those of your servers")] {
+        let report = estimate(&[("log", generate_site(host, 50_000, 0, STEP_S))], "").await;
+        assert!(report["warnings"].to_string().contains(wanted), "{}", report["warnings"]);
+    }
+}
+
+#[tokio::test]
+async fn slightly_different_lengths_are_different_content() {
+    let personal = generate_log(
+        |n| json!({ "target": format!("/{}", n % 5), "bytes": 40_000 + n * 397 % 1200 }),
+    );
+    let report = estimate(&[("log", personal)], "").await;
+    assert!(find_first_warning(&report).contains("different lengths"), "{}", report["warnings"]);
+    let growing = generate_log(|n| json!({ "target": "/", "bytes": 1_000_000 + n / 20 * 1000 }));
+    assert_eq!(find_offload_pct(&estimate(&[("log", growing)], "").await), 95.0);
+}
+
+#[tokio::test]
+async fn a_given_lifetime_is_not_asked_for() {
+    let out = run(&[("log", generate_site("a.test", 50_000, 0, STEP_S))], "").await.out;
+    assert!(out.contains("Your --lifetime") && !out.contains("Give yours"), "{out}");
+}
+
+#[tokio::test]
+async fn the_combined_format_needs_no_definition_and_has_one_size() {
+    let format_line = |sizes: &str| {
+        format!(
+            "::1 - - [24/Dec/2026:04:00:00 +0000] \"GET /a HTTP/1.1\" 200 {sizes} \"-\" \"-\"\n"
+        )
+    };
+    let config = "http {\n\taccess_log /var/log/nginx/access.log;\n}\n".to_owned();
+    let files = [(".conf", config), ("log", format_line("5000"))];
+    assert_eq!(estimate(&files, "--log-format @FOLDER/.conf").await["log"]["bytes"], 5000);
+    for (sizes, is_doubted) in [("5000", false), ("79 5000", true)] {
+        let report = estimate(&[("log", format_line(sizes))], "").await;
+        assert_eq!(find_first_warning(&report).contains("two numbers follow"), is_doubted);
+    }
+}

@@ -17,6 +17,8 @@ const LOCATIONS: &str = r#"
     location /weak { add_header ETag 'W/"1"'; return 200 $request_id; }
     location /liar { add_header ETag '"1"'; return 200 $request_id; }
     location /film { root .; }
+    location /app { root .; try_files /film =404; }
+    location /unchanged { return 304; }
     location /moved { return 302 /followed; }"#;
 
 /// nginx, which retires each connection after 20 requests.
@@ -157,6 +159,26 @@ async fn a_replay_compares_statuses_with_its_log() {
     ] {
         let output = site.run("--real-paths --trace", &format!("{heading}{lines}")).await;
         assert_eq!(list_reasons(&output), expected, "{lines}");
+    }
+}
+
+#[tokio::test]
+async fn a_replay_that_gets_a_placeholder_does_not_pass() {
+    let Some(site) = OwnSite::start("").await else { return };
+    fs::write(site.folder.path().join("film"), vec![0_u8; 20_000]).unwrap();
+    for (flags, path, step_bytes, expected) in [
+        ("", "/same/", 0, &["other_content"][..]),
+        ("--workers 2", "/same/", 0, &["other_content"]),
+        ("--min-content 0", "/same/", 0, &[]),
+        ("", "/unchanged/", 0, &["no_content", "other_content"]),
+        ("", "/app/", 4000, &["other_content"]),
+        ("", "/app/", 100, &[]),
+        ("", "/film?", 4000, &[]),
+    ] {
+        let lines = (0..8).map(|n| format!("0,{path}{n},200,{}\n", 5000 + n * step_bytes));
+        let log = format!("time,url,status,bytes\n{}", lines.collect::<String>());
+        let output = site.run(&format!("{flags} --real-paths --trace"), &log).await;
+        assert_eq!(list_reasons(&output), expected, "{flags} {log}");
     }
 }
 

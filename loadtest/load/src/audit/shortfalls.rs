@@ -24,6 +24,8 @@ pub enum ShortfallKind {
     NoRequests,
     /// No byte of a successful response was verified.
     NoContent,
+    /// Too many responses of a replay cannot be the content that its log records.
+    OtherContent,
     /// A fault of the scenario was not injected, or not undone.
     FaultNotDone,
 }
@@ -52,6 +54,7 @@ pub(super) fn list_shortfalls(outcome: &LoadOutcome, scenario: &RunScenario) -> 
     let planned = (0..in_trace).filter(|number| share.contains(*number)).count() as u64;
     let must_end = !limits.allows_early_end;
     let allow = "to judge only that part, add --allow-early-end";
+    let (sized, unlike) = (outcome.recorder.sized, outcome.recorder.unlike_log);
     let all = [
         (
             must_end && outcome.interrupted,
@@ -92,6 +95,16 @@ pub(super) fn list_shortfalls(outcome: &LoadOutcome, scenario: &RunScenario) -> 
             "no byte of content was verified; check the statuses and failures, or add \
              --min-content 0 to test only HEAD requests, redirects or errors"
                 .to_owned(),
+        ),
+        (
+            100.0 * (sized.saturating_sub(unlike) as f64) < limits.content_min_pct * sized as f64,
+            ShortfallKind::OtherContent,
+            format!(
+                "{} of {} cannot be the logged content, judged by size; check whether the site \
+                 sends a placeholder page, or add --min-content 0",
+                show_count(unlike),
+                show_counted(sized, "response")
+            ),
         ),
     ];
     let found = all.into_iter().filter(|(applies, ..)| *applies);

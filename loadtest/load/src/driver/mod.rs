@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `dispatch` | schedules requests in an open or a closed loop |
 //! | `request`, `clients` | one request, and its connections |
-//! | `inputs`, `own_site` | traces and lists of URLs; requests to the user's own site |
+//! | `inputs`, `own_site`, `logged_sizes` | traces and lists of URLs; requests to the user's own site |
 //! | `expect`, `verify`, `versions` | PURE except for a lock: what a correct reply is |
 //! | `ledger`, `pending`, `edges` | PURE: the totals, unclassified failures, and the edge list |
 //! | `edges_file`, `origin_control`, `traffic` | polled during the run: the edge list, the origin's counters |
@@ -23,6 +23,7 @@ mod expect;
 pub mod files;
 mod inputs;
 mod ledger;
+mod logged_sizes;
 pub mod merge;
 mod origin_control;
 mod own_site;

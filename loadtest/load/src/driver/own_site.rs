@@ -12,6 +12,7 @@ use http_body_util::BodyStream;
 use hyper::body::Incoming;
 
 use super::LoadRun;
+use super::logged_sizes::LoggedSizes;
 use super::request::RequestOutline;
 use crate::sample::{FailureKind, RequestFailure, RequestSample};
 use crate::scenario::EdgeUrl;
@@ -32,6 +33,7 @@ pub(super) struct SeenBodies {
     tags: HashMap<usize, String>,
     /// The real size of each object whose offsets are guessed.
     sizes: HashMap<usize, u64>,
+    logged: LoggedSizes,
 }
 
 impl SeenBodies {
@@ -176,7 +178,10 @@ impl LoadRun {
         if let Some(tag) = tag.filter(|tag| tag.len() <= TAG_BYTES_MAX) {
             seen.tags.insert(due.object, tag.to_owned());
         }
-        let is_same = identity.and_then(|identity| seen.compare(identity, hasher.finalize()));
+        let hash = hasher.finalize();
+        sample.is_as_logged =
+            seen.logged.compare(url, due.spec, &head, hash, sample.received_bytes);
+        let is_same = identity.and_then(|identity| seen.compare(identity, hash));
         sample.compared = is_same.is_some();
         if is_same == Some(false) {
             let detail = "the body differs from an earlier one with the same strong ETag";

@@ -25,7 +25,7 @@ pub(super) fn list_caveats(
         "A log does not show which responses are private or vary by a header. Successful responses \
          count as shared, unless a logged Cache-Control or a rule in --site says otherwise.",
     )];
-    caveats.extend(describe_lifetimes(report));
+    caveats.extend(describe_lifetimes(report, survey));
     let cluster = &report.recommended;
     if cluster.offload_if_changed_pct < cluster.offload.bytes_pct {
         let text = format!(
@@ -71,15 +71,18 @@ fn find_first_pct(report: &EstimateReport) -> Option<f64> {
     Some(first.share.max_pct())
 }
 
-fn describe_lifetimes(report: &EstimateReport) -> Option<EstimateWarning> {
+fn describe_lifetimes(report: &EstimateReport, survey: &LogSurvey) -> Option<EstimateWarning> {
     let cluster = &report.recommended;
     let lifetime_s = cluster.lifetime_s?;
     let others = report.clusters.iter().filter(|it| it.disk_bytes == cluster.disk_bytes);
     let shifts = others
         .filter(|it| it.lifetime_s != Some(lifetime_s))
         .map(|it| (it.offload.requests_pct - cluster.offload.requests_pct).abs());
-    let text = "Lifetimes are assumed where neither the log nor --site has one. Give yours with \
-         --lifetime.";
+    let text = if survey.rules.has_default_lifetimes {
+        "Lifetimes are assumed where neither the log nor --site has one. Give yours with --lifetime."
+    } else {
+        "Your --lifetime applies to all content for which neither the log nor --site has one."
+    };
     Some(EstimateWarning::new(WarningKind::Freshness, shifts.reduce(f64::max), text))
 }
 
@@ -110,12 +113,19 @@ fn describe_period(report: &EstimateReport, survey: &LogSurvey) -> Option<Estima
                 show_counted(survey.untimed, "request")
             ),
         ),
-        // A longer log may turn first requests into hits, but less so the nearer this one is to a week.
+        // A longer log may turn first requests into hits, and change all of a bill, but less so the
+        // nearer this one is to a week.
         Some(period_s) if period_s < PERIOD_ENOUGH_S => (
-            find_first_pct(report).map(|pct| pct * (1.0 - period_s / PERIOD_ENOUGH_S)),
+            report
+                .recommended
+                .saving_per_month
+                .map(|_| 100.0)
+                .or_else(|| find_first_pct(report))
+                .map(|pct| pct * (1.0 - period_s / PERIOD_ENOUGH_S)),
             format!(
                 "The log covers {}. In so short a log, first requests weigh too much, and the disk \
-                 looks too small. Use a week or more.",
+                 looks too small. The bill takes this time for the whole month, with its nights and \
+                 weekends. Use a week or more.",
                 show_period(period_s)
             ),
         ),

@@ -1,13 +1,14 @@
 //! The warnings about how a log was read (PURE): what was skipped, which fields are missing, and which
 //! symptoms suggest a mistake.
 
+use super::coverage::check_coverage;
 use super::document::EstimateReport;
 use super::rules::OriginCause;
 use super::survey::LogSurvey;
 use super::volume::{MINUTE_MS, TrafficVolume};
 use super::warnings::{EstimateWarning, WarningKind};
-use crate::units::{show_count, show_period};
-use crate::workload::trace::{LogReading, NoteGroup, NoteKind, ScanSummary, TABLE, show_time};
+use crate::units::show_count;
+use crate::workload::trace::{LogReading, NoteGroup, NoteKind, ScanSummary, TABLE};
 
 /// Every log has a few strange requests. A symptom is reported from this share of the traffic on.
 const NOTABLE_PCT: f64 = 5.0;
@@ -15,9 +16,6 @@ const NOTABLE_PCT: f64 = 5.0;
 const DOMINANT_PCT: f64 = 50.0;
 /// In a shorter log, one URL or pairs of requests may dominate by chance.
 const PATTERN_REQUESTS_MIN: f64 = 100.0;
-/// A gap lasts at least this long, and this many times as long as the log's other pauses on average.
-const GAP_MINUTES_MIN: u64 = 60;
-const GAP_FACTOR_MIN: u64 = 10;
 /// The usual names of nginx's path after a rewrite.
 const REWRITTEN: [&str; 3] = ["uri", "$uri", "$document_uri"];
 
@@ -42,7 +40,7 @@ pub(super) fn list_doubts(
     doubts.check_hosts();
     doubts.check_values();
     doubts.check_objects();
-    doubts.check_gap();
+    doubts.found.extend(check_coverage(survey));
     doubts.found
 }
 
@@ -133,6 +131,12 @@ impl LogDoubts<'_> {
                  objects. Name the right field with --field host=NAME, or one host with --host.";
             self.warn(WarningKind::Host, clients_pct, text);
         }
+        let servers_pct = self.measure_pct(lines.with_address);
+        if clients_pct < NOTABLE_PCT && servers_pct > DOMINANT_PCT {
+            let text = "The hosts are IP addresses. If they are those of your servers, sites are mixed \
+                 and each server has its own objects. Add --field host=NAME, or --host.";
+            self.warn(WarningKind::Host, servers_pct, text);
+        }
         if keys.separated_series.requests > 0.0 {
             let text = "Files without hosts have the same paths with different lengths, so they \
                  count as different sites. If they are one site's, add --host NAME.";
@@ -183,9 +187,9 @@ impl LogDoubts<'_> {
         let keys = &self.survey.sample.symptoms;
         let unusual_pct = self.measure_sampled_pct(keys.unusual_lengths);
         if unusual_pct >= NOTABLE_PCT {
-            let text = "Responses for one URL have many different lengths, but count as one object. \
-                 Clients may have cancelled, the content may change or be personal, or the log may \
-                 lack a part of the URL.";
+            let text = "Responses for one URL have many different lengths, but may count as one \
+                 object. Clients may have cancelled, the content may change or be personal, or the \
+                 log may lack a part of the URL.";
             self.warn(WarningKind::Size, unusual_pct.min(self.offload_pct), text);
         }
         let requests = self.survey.total.requests;
@@ -206,25 +210,6 @@ impl LogDoubts<'_> {
             let text = "Most requests come in pairs within a second, and the second counts as a hit. \
                  If two proxies have logged each request, give only the log of the outer one.";
             self.warn(WarningKind::Duplicates, echoed_pct / 2.0, text);
-        }
-    }
-
-    fn check_gap(&mut self) {
-        let Some((first_ms, last_ms)) = self.survey.period_ms else { return };
-        let minutes = || self.survey.minutes.0.range(first_ms / MINUTE_MS..).map(|(at, _)| *at);
-        let pauses = minutes().zip(minutes().skip(1));
-        let Some((from, to)) = pauses.max_by_key(|(from, to)| to - from) else { return };
-        let period = last_ms / MINUTE_MS - first_ms / MINUTE_MS;
-        let usual = (period - (to - from)) / (minutes().count() as u64 - 2).max(1);
-        let gap_pct = 100.0 * (to - from) as f64 / period as f64;
-        if to - from >= GAP_MINUTES_MIN.max(GAP_FACTOR_MIN * usual) && gap_pct >= NOTABLE_PCT {
-            let text = format!(
-                "The log has no request for {} after {}, so figures per month may be too low. Add \
-                 the missing files, or remove those of another period.",
-                show_period((to - from) as f64 * 60.0),
-                show_time(from as f64 * 60.0)
-            );
-            self.warn(WarningKind::Time, gap_pct, text);
         }
     }
 }

@@ -10,8 +10,6 @@ use crate::workload::trace::LoggedKind;
 
 /// Some logs count the headers, so responses with one body may differ by this much.
 pub(super) const HEADER_SPREAD_BYTES: u64 = 256;
-/// Pages whose lengths differ by less than one part in this many count as alike.
-const ALIKE_DIVISOR: u64 = 32;
 /// An object has this many usual lengths: plain and compressed.
 const USUAL_LENGTHS: usize = 2;
 /// A length that occurs less often may be where clients happened to cancel.
@@ -34,7 +32,7 @@ impl LengthGroup {
 }
 
 /// Groups the responses with a body and without a range, the shortest first.
-fn group_lengths(runs: &[RequestRun], spread_bytes: fn(u64) -> u64) -> Vec<LengthGroup> {
+fn group_lengths(runs: &[RequestRun]) -> Vec<LengthGroup> {
     let has_body =
         |at: &usize| runs[*at].response.kind == LoggedKind::Whole && runs[*at].response.bytes > 0;
     let mut positions: Vec<_> = (0..runs.len()).filter(has_body).collect();
@@ -43,7 +41,7 @@ fn group_lengths(runs: &[RequestRun], spread_bytes: fn(u64) -> u64) -> Vec<Lengt
     for at in positions {
         let (bytes, volume) = (runs[at].response.bytes, runs[at].sum());
         match groups.last_mut() {
-            Some(group) if bytes - group.shortest_bytes <= spread_bytes(bytes) => {
+            Some(group) if bytes - group.shortest_bytes <= HEADER_SPREAD_BYTES => {
                 group.positions.push(at);
                 group.volume += volume;
             }
@@ -53,21 +51,22 @@ fn group_lengths(runs: &[RequestRun], spread_bytes: fn(u64) -> u64) -> Vec<Lengt
     groups
 }
 
-/// Marks the lengths that recur, and gives each much shorter version of the content a key of its own.
+/// Marks the lengths that recur, and gives each shorter version of the content a key of its own.
 /// The remaining short responses are cancelled downloads.
 ///
-/// A short length is a version if it recurs only before or after the longest, or at least as often.
+/// A short length is a version if it recurs only before or after the longest, or if it is much
+/// shorter and recurs at least as often.
 pub(super) fn separate_versions(runs: &mut [RequestRun]) {
     // With a logged size, nothing needs a guess.
     if runs.len() == 1 || runs.iter().any(|run| run.response.size_bytes > 0) {
         return;
     }
-    let groups = group_lengths(runs, |_| HEADER_SPREAD_BYTES);
+    let groups = group_lengths(runs);
     let Some((longest, shorter)) = groups.split_last() else { return };
     for group in shorter.iter().filter(|it| it.volume.requests >= VERSION_REQUESTS_MIN) {
-        let is_version = !is_nearly_complete(group.shortest_bytes, Some(longest.shortest_bytes))
-            && (group.volume.requests >= longest.volume.requests
-                || !group.is_interleaved_with(longest));
+        let is_version = !group.is_interleaved_with(longest)
+            || (group.volume.requests >= longest.volume.requests
+                && !is_nearly_complete(group.shortest_bytes, Some(longest.shortest_bytes)));
         for at in &group.positions {
             let terms = &mut runs[*at].terms;
             terms.has_recurring_length = true;
@@ -82,7 +81,7 @@ pub(super) fn separate_versions(runs: &mut [RequestRun]) {
 pub(super) fn sum_unusual_lengths(runs: &[RequestRun]) -> TrafficVolume {
     let mut sum = TrafficVolume::default();
     if runs.len() > USUAL_LENGTHS {
-        let mut groups = group_lengths(runs, |it| HEADER_SPREAD_BYTES.max(it / ALIKE_DIVISOR));
+        let mut groups = group_lengths(runs);
         groups.sort_by(|one, other| other.volume.requests.total_cmp(&one.volume.requests));
         groups.iter().skip(USUAL_LENGTHS).for_each(|group| sum += group.volume);
     }

@@ -21,6 +21,14 @@ impl EstimateReport {
         Some(format!("Read the warnings above: one may affect {pct:.1} % of the traffic."))
     }
 
+    /// A sentence that qualifies the verdict on the bill, if the log's period does not support it.
+    pub(super) fn recall_period(&self) -> Option<String> {
+        self.recommended.saving_per_month?;
+        let warning = self.warnings.iter().find(|it| it.kind == WarningKind::Time)?;
+        let is_notable = warning.effect_pct? >= RECALLED_FROM_PCT;
+        is_notable.then(|| format!("Do not rely on this bill yet. {}", warning.text))
+    }
+
     /// One table for each way in which files were read.
     pub(super) fn tabulate_readings(&self) -> impl Iterator<Item = ReportSection> {
         self.log.readings.iter().enumerate().map(|(index, reading)| {

@@ -10,7 +10,7 @@
 //! | `offsets` | PURE: the error that guessed offsets of ranges may cause |
 //! | `bill`, `bill_sheet` | PURE: what a month costs, today and with the cluster |
 //! | `forecast` | runs the model for each size |
-//! | `symptoms`, `doubts`, `caveats`, `warnings` | PURE: what was assumed or looks implausible |
+//! | `symptoms`, `coverage`, `doubts`, `caveats`, `warnings` | PURE: what was assumed or looks implausible |
 //! | `document`, `sheet`, `log_sheet` | PURE: the report |
 //!
 //! Invariant: a report has no URL, host or value of a query parameter.
@@ -19,6 +19,7 @@
 mod bill;
 mod bill_sheet;
 mod caveats;
+mod coverage;
 mod disk;
 mod document;
 mod doubts;

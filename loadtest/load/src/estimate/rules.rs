@@ -83,6 +83,7 @@ pub(super) struct EstimateRules {
     decisions: HashMap<u64, (Arc<Site>, Option<LifetimesS>), RandomState>,
     pub(super) queries: QuerySurvey,
     pub(super) has_assumed_lifetime: bool,
+    pub(super) has_default_lifetimes: bool,
     pub(super) has_authorized_site: bool,
     /// A request's query differed from its key's, at a site without `key.strip`.
     pub(super) has_unstripped_query: bool,
@@ -107,6 +108,7 @@ impl EstimateRules {
             decisions: HashMap::default(),
             queries: QuerySurvey::default(),
             has_assumed_lifetime: false,
+            has_default_lifetimes: args.has_default_lifetimes(),
             has_authorized_site: false,
             has_unstripped_query: false,
         })

@@ -34,6 +34,7 @@ impl EstimateReport {
         );
         sheet.warnings = self.show_warnings();
         sheet.findings = self.list_findings();
+        sheet.findings.extend(self.recall_period());
         sheet.findings.extend(self.recall_warnings());
         sheet.tiles = vec![
             ("offload by requests", show_pct(recommended.offload.requests_pct)),

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Result, ensure};
 
+use super::coverage::SeriesSpans;
 use super::key_sample::{KeySample, RUNS_MAX, RequestRun};
 use super::rules::{EstimateRules, OriginCause};
 use super::symptoms::LineSymptoms;
@@ -21,6 +22,7 @@ pub(super) struct LogSurvey {
     pub(super) symptoms: LineSymptoms,
     pub(super) total: TrafficVolume,
     pub(super) minutes: MinuteVolumes,
+    pub(super) spans: SeriesSpans,
     pub(super) uncached: BTreeMap<OriginCause, TrafficVolume>,
     pub(super) uncached_minutes: MinuteVolumes,
     /// The earliest and the latest time; `None` if no request has one.
@@ -38,6 +40,7 @@ impl LogSurvey {
             symptoms: LineSymptoms::default(),
             total: TrafficVolume::default(),
             minutes: MinuteVolumes::default(),
+            spans: SeriesSpans::default(),
             uncached: BTreeMap::new(),
             uncached_minutes: MinuteVolumes::default(),
             period_ms: None,
@@ -52,6 +55,9 @@ impl LogSurvey {
         self.total += volume;
         self.symptoms.add(request, self.rules.find_host(request), volume);
         self.minutes.add(self.at_ms, self.at_ms, volume);
+        if request.at_s.is_some() {
+            self.spans.add(request.series, self.at_ms, volume);
+        }
         match self.rules.classify(request) {
             Ok(mut terms) => {
                 if self.period_ms.is_none() {

@@ -20,7 +20,8 @@ pub(super) struct LineSymptoms {
     pub(super) without_host: TrafficVolume,
     /// Reads whose target does not begin with a slash.
     pub(super) without_path: TrafficVolume,
-    with_address: TrafficVolume,
+    /// Requests whose logged host is an IP address.
+    pub(super) with_address: TrafficVolume,
     addresses: BTreeSet<String>,
 }
 
@@ -29,7 +30,7 @@ impl LineSymptoms {
     pub(super) fn add(&mut self, request: &LoggedRequest, host: &str, volume: TrafficVolume) {
         if host.is_empty() {
             self.without_host += volume;
-        } else if is_address(host) {
+        } else if host == request.host && is_address(host) {
             self.with_address += volume;
             if self.addresses.len() < SITE_ADDRESSES_MAX && !self.addresses.contains(host) {
                 self.addresses.insert(host.to_owned());

@@ -116,6 +116,8 @@ pub struct RequestSample {
     pub status: Option<u16>,
     /// True if the body was compared with an earlier one that had the same strong `ETag`.
     pub compared: bool,
+    /// In a replay, whether the body may be the logged content; `None` if its size cannot tell.
+    pub is_as_logged: Option<bool>,
     /// The reply's `Cache-Status`.
     pub cache_status: CacheStatus,
     /// `None` if the reply was verified.

@@ -46,6 +46,12 @@ pub struct SampleRecorder {
     /// Their body bytes.
     #[serde(default)]
     pub content_bytes: u64,
+    /// Verified requests of a replay whose sizes were compared with the log's.
+    #[serde(default)]
+    pub sized: u64,
+    /// Those of them that cannot be the logged content.
+    #[serde(default)]
+    pub unlike_log: u64,
     /// Requests whose edge left the list while they were in flight.
     pub abandoned: u64,
     /// Resends after a reused connection closed before any response byte.
@@ -180,6 +186,8 @@ impl SampleRecorder {
         self.verified += other.verified;
         self.with_content += other.with_content;
         self.content_bytes += other.content_bytes;
+        self.sized += other.sized;
+        self.unlike_log += other.unlike_log;
         self.abandoned += other.abandoned;
         self.resent += other.resent;
         self.received_bytes += other.received_bytes;
@@ -222,6 +230,8 @@ impl SampleRecorder {
             self.with_content += 1;
             self.content_bytes += sample.received_bytes;
         }
+        self.sized += u64::from(sample.is_as_logged.is_some());
+        self.unlike_log += u64::from(sample.is_as_logged == Some(false));
         let latency = sample.finished.saturating_sub(sample.intended);
         self.latency.record(latency);
         if let Some(first_byte) = sample.first_byte {

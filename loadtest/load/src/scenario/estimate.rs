@@ -18,6 +18,7 @@ const DISKS_MAX: usize = 32;
 const DISK_BYTES_MAX: u64 = 1 << 60;
 const NODES_MAX: u64 = 10_000;
 const LIFETIME_MAX: Duration = Duration::from_secs(3650 * 86_400);
+const DEFAULT_LIFETIMES: &str = "1h,1m,24h,720h";
 /// How an estimate begins as HTML, JSON and CSV.
 const ESTIMATE_STARTS: [&str; 3] =
     ["<!doctype html>", "{\n  \"report_version\"", "disk_bytes,nodes,"];
@@ -50,7 +51,7 @@ pub struct EstimateArgs {
     pub host: Option<String>,
     /// Lifetimes to assume; the summary uses the first.
     #[arg(long = "lifetime", value_name = "TIME,...", value_delimiter = ',')]
-    #[arg(default_value = "1h,1m,24h,720h", value_parser = time(Duration::ZERO..=LIFETIME_MAX))]
+    #[arg(default_value = DEFAULT_LIFETIMES, value_parser = time(Duration::ZERO..=LIFETIME_MAX))]
     pub lifetimes: Vec<Duration>,
     /// Cluster sizes to compare, as the sum of all disks [default: chosen from the log].
     #[arg(long = "disk", value_name = "SIZE,...", value_delimiter = ',')]
@@ -90,6 +91,13 @@ impl EstimateArgs {
             limit("disk", self.disks.len(), DISKS_MAX),
             (has_fraction, "--lifetime has a fraction of a second; give whole seconds".to_owned()),
         ])
+    }
+
+    /// Whether the lifetimes are those that apply without `--lifetime`.
+    pub(crate) fn has_default_lifetimes(&self) -> bool {
+        let parse = time(Duration::ZERO..=LIFETIME_MAX);
+        let defaults = DEFAULT_LIFETIMES.split(',').filter_map(|it| parse(it).ok());
+        defaults.eq(self.lifetimes.iter().copied())
     }
 
     /// The nodes of a cluster with this much disk.

@@ -23,6 +23,8 @@ pub(crate) struct SiteUrl {
     pub(crate) logged_status: Option<u16>,
     /// The log lacks offsets of this URL's ranges, so they may lie beyond the real object.
     pub(crate) has_guessed_offsets: bool,
+    /// The longest response in the log; 0 without one.
+    pub(crate) logged_bytes: u64,
 }
 
 impl SiteUrl {
@@ -76,6 +78,7 @@ pub(crate) fn parse_url_list(text: &str) -> Result<Vec<SiteUrl>> {
             target: format!("{slash}{target}"),
             is_head: method == "HEAD",
             logged_status: None,
+            logged_bytes: 0,
             has_guessed_offsets: false,
         };
         ensure!(

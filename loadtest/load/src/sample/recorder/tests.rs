@@ -22,6 +22,7 @@ fn sample(object: usize, failure: Option<FailureKind>) -> RequestSample {
         resent: 1,
         status: Some(200),
         compared: false,
+        is_as_logged: None,
         failure: failure.map(|kind| RequestFailure::new(kind, "seen")),
     }
 }
@@ -105,6 +106,7 @@ fn numbered_sample(number: u64, latency_us: u64) -> RequestSample {
         resent: 0,
         status: Some(if failed { 503 } else { 200 }),
         compared: !failed,
+        is_as_logged: None,
         cache_status: CacheStatus::parse(["a; hit; detail=memory"].into_iter()),
         failure: failed.then(|| RequestFailure::new(FailureKind::Status, number.to_string())),
     }

@@ -45,6 +45,7 @@ impl TraceCollector {
             is_head: request.response.kind == LoggedKind::Head,
             logged_status: (!request.is_content()).then_some(request.status),
             has_guessed_offsets: false,
+            logged_bytes: 0,
         };
         let is_wanted =
             if self.keeps_urls { url.is_sendable() } else { request.is_content() && !url.is_head };
@@ -103,12 +104,19 @@ impl TraceCollector {
             }
         }
         if self.keeps_urls {
+            let mut longest = vec![0_u64; self.numbers.len()];
+            for CollectedRequest { object, response, .. } in &self.requests {
+                if matches!(response.kind, LoggedKind::Whole | LoggedKind::Range { .. }) {
+                    longest[*object as usize] = response.bytes.max(longest[*object as usize]);
+                }
+            }
             let mut urls: Vec<_> = self.numbers.into_iter().collect();
             urls.sort_by_cached_key(|(_, number)| renumbered.get(number));
             trace.urls = urls
                 .into_iter()
                 .map(|(url, number)| SiteUrl {
                     has_guessed_offsets: guessed.contains(&number),
+                    logged_bytes: longest[number as usize],
                     ..url
                 })
                 .collect();

@@ -5,6 +5,7 @@ use std::str::FromStr;
 use strum::{EnumCount, EnumString, IntoStaticStr};
 
 use super::formats::NAMES;
+use super::reading::is_address;
 
 /// A field of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, EnumCount, EnumString, IntoStaticStr)]
@@ -89,11 +90,16 @@ impl FieldValues {
         self.ranks = Default::default();
     }
 
-    /// Sets a field, unless it has a value under a preferred name. `-` stands for an empty value.
+    /// Sets a field, unless it has a value under a preferred name. `-` stands for an empty value,
+    /// and so does nginx's catch-all host `_`. A host's name is preferred to an address.
     pub(super) fn set(&mut self, field: LogField, rank: usize, value: &[u8]) {
-        let value = if value == b"-" { b"" } else { value };
-        let is_empty = self.text(field).is_empty();
-        if self.rank(field).is_some_and(|known| (is_empty, known) <= (value.is_empty(), rank)) {
+        let is_host = field == LogField::Host;
+        let value = if value == b"-" || (is_host && value == b"_") { b"" } else { value };
+        let order = |value: &[u8], rank: usize| {
+            (value.is_empty(), is_host && std::str::from_utf8(value).is_ok_and(is_address), rank)
+        };
+        let known = self.text(field).as_bytes();
+        if self.rank(field).is_some_and(|it| order(known, it) <= order(value, rank)) {
             return;
         }
         self.ranks[field as usize] = Some(rank);

@@ -3,6 +3,9 @@
 /// The name of HAProxy's format. It has a host only for HTTP/2, so one URL would count as two.
 pub(super) const HAPROXY: &str = "HAProxy";
 
+/// The name of the format that ends with a status and a size.
+pub(super) const COMMON: &str = "Common Log Format";
+
 /// Formats whose `path` or `url` includes the query.
 pub(super) const WITH_QUERY: [&str; 2] = ["Fastly", "Envoy"];
 
@@ -81,7 +84,7 @@ pub(super) const PATTERNS: [PatternFormat; 12] = [
     },
     // Also the combined format, and the text formats of Traefik, ingress-nginx and Fastly.
     PatternFormat {
-        name: "Common Log Format",
+        name: COMMON,
         pattern: r#"$prefix [$time] "$request" $status $bytes "#,
         labels: "prefix=the word before the client,time=the time in brackets,\
              request=the request line,status=the number after the request,\
@@ -91,6 +94,7 @@ pub(super) const PATTERNS: [PatternFormat; 12] = [
 
 /// The names of fields in JSON and in headings, as `FIELD=NAME,NAME`. If a line has several names of
 /// one field, the first in this table is used. The last row has names that belong to no one format.
+/// Log shippers put the machine under `host`, so the names that mean only the site come before it.
 pub(super) const NAMES: [(&str, &str); 7] = [
     (
         "CloudFront",
@@ -128,7 +132,7 @@ pub(super) const NAMES: [(&str, &str); 7] = [
         "",
         "time=time_ms,time,timestamp,ts,time_iso8601,msec,time_local,@timestamp,datetime,seconds,\
          time_s,timestamp_ms,time_us,time_ns date=date method=method,request_method \
-         host=host,http_host,server_name,vhost url=target,request_uri request=request \
+         host=http_host,vhost,host,server_name,domain url=target,request_uri request=request \
          path=uri,url,path,request_path query=query,args,query_string,request_query \
          status=status,response_status,status_code,statusCode size=object_size \
          bytes=bytes,body_bytes_sent,bodyBytesSent,size,bytes_sent,bytesSent \

@@ -14,6 +14,8 @@ use super::variables::{split_apache, split_nginx};
 const FILE_BYTES_MAX: u64 = 16 << 20;
 /// Most formats in one configuration.
 const FORMATS_MAX: usize = 64;
+/// The format that nginx has without any `log_format`.
+const NGINX_COMBINED: &str = r#"$remote_addr - $remote_user [$time_local] "$request" $status $body_bytes_sent "$http_referer" "$http_user_agent""#;
 
 /// The usable formats of `--log-format`; at least one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,13 +58,18 @@ impl LogFormats {
     }
 }
 
-fn find_nginx_formats(text: &str) -> Vec<Result<LineTemplate, String>> {
-    let directives = text.match_indices("log_format").filter(|(at, name)| {
+/// The words of each of nginx's directives with this name.
+fn find_nginx_directives(text: &str, name: &'static str) -> impl Iterator<Item = Vec<String>> {
+    let directives = text.match_indices(name).filter(move |(at, name)| {
         let before = text[..*at].rsplit('\n').next().unwrap_or_default().trim();
         (before.is_empty() || (before.ends_with(['{', ';']) && !before.contains('#')))
             && text[at + name.len()..].starts_with(char::is_whitespace)
     });
-    let compile = |(at, _)| match split_words(&text[at..], true).as_slice() {
+    directives.map(move |(at, _)| split_words(&text[at..], true))
+}
+
+fn find_nginx_formats(text: &str) -> Vec<Result<LineTemplate, String>> {
+    let compile = |words: Vec<String>| match words.as_slice() {
         [_, name, escape, strings @ ..] if escape.starts_with("escape=") => {
             LineTemplate::new(name, split_nginx(&strings.concat(), escape), escape != "escape=none")
         }
@@ -71,7 +78,15 @@ fn find_nginx_formats(text: &str) -> Vec<Result<LineTemplate, String>> {
         }
         _ => Err("log_format has no arguments; copy the whole directive".to_owned()),
     };
-    directives.take(FORMATS_MAX + 1).map(compile).collect()
+    let uses_combined = find_nginx_directives(text, "access_log").any(|words| match &words[..] {
+        [_, path] => path != "off",
+        [_, _, name, ..] => name == "combined",
+        _ => false,
+    });
+    let combined =
+        uses_combined.then(|| LineTemplate::new("combined", split_nginx(NGINX_COMBINED, ""), true));
+    let defined = find_nginx_directives(text, "log_format").take(FORMATS_MAX + 1);
+    defined.map(compile).chain(combined).collect()
 }
 
 fn find_apache_formats(text: &str) -> Vec<Result<LineTemplate, String>> {

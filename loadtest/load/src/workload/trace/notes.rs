@@ -16,7 +16,7 @@ pub(crate) enum NoteKind {
     /// A title, a sum or an unfinished line.
     IgnoredLine,
     GuessedColumns,
-    /// `--log-format` has no format for a file, or several.
+    /// `--log-format` has no format for a file, or several; or a detected format is ambiguous.
     GuessedFormat,
     NoStatus,
     UnreadableTime,

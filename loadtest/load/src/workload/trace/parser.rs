@@ -5,7 +5,7 @@
 
 use super::columns::LogColumns;
 use super::fields::{FieldName, FieldValues, LogField, list_names};
-use super::formats::{HAPROXY, PATTERNS, WITH_QUERY};
+use super::formats::{COMMON, HAPROXY, PATTERNS, WITH_QUERY};
 use super::json::JsonLineReader;
 use super::line::{LoggedRequest, find_host, find_url, has_url, split_url};
 use super::log_format::LogFormats;
@@ -165,6 +165,20 @@ impl LineParser {
         self.parse(layout, line)?;
         let time = Some(self.values.text(LogField::Time)).filter(|time| !time.is_empty())?;
         Some(is_ambiguous_serial(self.name_field(layout, LogField::Time)?, time))
+    }
+
+    /// Whether one of the first `lines` is in the Common Log Format, with a number after its size.
+    pub(super) fn has_second_size(&mut self, layout: &LineLayout, lines: &[&[u8]]) -> bool {
+        let is_common = matches!(layout, LineLayout::Pattern(it) if PATTERNS[*it].name == COMMON);
+        let mut find_next_word = |line: &[u8]| {
+            self.parse(layout, line)?;
+            let [status, bytes] =
+                [LogField::Status, LogField::Bytes].map(|it| self.values.text(it));
+            let line = String::from_utf8_lossy(line);
+            let (_, rest) = line.split_once(&format!("\" {status} {bytes} "))?;
+            rest.split(' ').next()?.parse::<u64>().ok()
+        };
+        is_common && lines.iter().take(VOTES_ENOUGH).any(|line| find_next_word(line).is_some())
     }
 
     /// The key, column or variable that gave the last line's `field`.

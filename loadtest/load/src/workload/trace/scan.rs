@@ -164,6 +164,11 @@ impl<'a> LogScanner<'a> {
             let times = lines.iter().filter_map(|it| self.parser.has_ambiguous_time(&layout, it));
             check_times(self.times, times)?;
         }
+        if self.parser.has_second_size(&layout, lines) {
+            let doubt = "two numbers follow the status, and the first was taken for the size; name \
+                 the format with --log-format";
+            return Ok(Some((layout, Some(doubt.to_owned()))));
+        }
         let doubt = "--log-format does not fit, so the format was detected";
         Ok(Some((layout, self.parser.templates.first().map(|_| doubt.to_owned()))))
     }
