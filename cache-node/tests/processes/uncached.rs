@@ -155,7 +155,7 @@ fn the_deciding_setting_or_failure_is_named() {
         (json!({ "default_s": 60 }), "/plain", "Cookie: a=1", "fetch without credentials"),
         (json!({ "max_s": 60 }), "/fresh", PLAIN, "60 s from the site's ttl.max_s"),
         (json!({}), "/part", "Range: bytes=0-1", "The whole object can be stored"),
-        (json!({}), "/broken", PLAIN, "read its log"),
+        (json!({}), "/broken", PLAIN, "Read the origin's log"),
         (json!({}), "/malformed", PLAIN, "cause      origin http://"),
     ] {
         let site = cluster.add_site_with(origin.url(), json!({ "ttl": ttl }));

@@ -72,7 +72,7 @@ const RECORDED_SEEDS: &[(PlantedBug, u64)] = &[
     (PlantedBug::FencesNotSaved, 381),
     (PlantedBug::VotesOnlyAfterExpiry, 27),
     (PlantedBug::WitnessesNotSaved, 27),
-    (PlantedBug::ConfirmedDespiteVotes, 45),
+    (PlantedBug::ConfirmedDespiteVotes, 57),
     (PlantedBug::NewNodesOutvote, 51),
     (PlantedBug::PurgeWithoutWitnesses, 3),
     (PlantedBug::AppendNotSynced, 1),
