@@ -210,8 +210,9 @@ impl FollowerStream {
                 (&**live.head(), (!needs.copy).then(|| live.read()))
             }
             FollowSource::Stored(stored) => {
-                self.growth = lease.0;
-                (stored.manifest().head(), None)
+                let head = stored.manifest().head();
+                self.growth = fills.choose_growth(&head.key, lease, stored.object_id());
+                (head, None)
             }
         };
         let chunks = head.length.map(|length| length.div_ceil(u64::from(head.chunk_size)));

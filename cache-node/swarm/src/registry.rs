@@ -17,7 +17,9 @@ use tokio::sync::watch;
 
 use super::held::{HeldObject, WeakTable};
 use super::live::Live;
+use super::source::ChunkSource;
 use super::survey::RecentSources;
+use crate::clock;
 
 /// Most completed objects whose growth numbers are remembered, since other nodes may still use
 /// them.
@@ -85,6 +87,29 @@ impl Fills {
     pub fn register_growing(&self, live: &Arc<Live>) {
         self.remembered.remember(live.head().key, live.sources().clone());
         self.growing.insert(live.head().key, live);
+    }
+
+    /// Registers the object of this node's own fill. After a purge, a new fill can get the lease of one
+    /// that is still being read, and then needs another growth number.
+    pub fn register_fill(&self, live: &Arc<Live>) {
+        let (key, growth) = (live.head().key, live.growth());
+        let is_taken = || {
+            ChunkSource::find_in_use(self, &key, None, growth).is_some()
+                || self.grown_object(&key, growth).is_some()
+        };
+        if growth != 0 && is_taken() {
+            live.set_growth(draw_growth());
+        }
+        self.register_growing(live);
+    }
+
+    /// The growth number for a follower that arrives after the fill under `lease` has stored `object`.
+    pub(super) fn choose_growth(&self, key: &ObjectKey, lease: LeaseId, object: ObjectId) -> u64 {
+        match ChunkSource::find_in_use(self, key, None, lease.0) {
+            None => lease.0,
+            Some(ChunkSource::Stored(stored)) if stored.object_id() == object => lease.0,
+            Some(_) => draw_growth(),
+        }
     }
 
     /// The newest growing object of a key.
@@ -165,6 +190,10 @@ impl Fills {
             FillState::Live(_) | FillState::Pending => Err(gone()),
         }
     }
+}
+
+fn draw_growth() -> u64 {
+    clock::random_u64().unwrap_or_else(|_| clock::unix_ms()).max(1)
 }
 
 impl FillEntry {

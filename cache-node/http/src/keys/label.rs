@@ -140,8 +140,12 @@ pub fn variants_label(secret: &[u8; 32], site: &str, url: &ObjectKey) -> u64 {
 /// The labels by which a purge matches a path with any query, and all paths below it.
 pub fn prefix_labels(secret: &[u8; 32], site: &Site, path: &str) -> Vec<u64> {
     let mut labels = Vec::new();
+    let path = plain_path(path);
+    let mut paths = spellings::list_all(site, &path);
+    // Purges must encode a real asterisk, but clients need not.
+    paths.extend(path.contains("%2A").then(|| path.replace("%2A", "*")));
     // A prefix covers every query, so only the spellings of its path matter.
-    for path in spellings::list_all(site, &plain_path(path)).iter().filter(|it| !it.contains('?')) {
+    for path in paths.iter().filter(|it| !it.contains('?')) {
         labels.extend(path_labels(secret, site.name(), path));
         if !path.ends_with('/') {
             labels.extend(path_labels(secret, site.name(), &format!("{path}/")));

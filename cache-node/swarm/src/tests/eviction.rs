@@ -76,8 +76,8 @@ async fn a_follower_finishes_although_its_object_is_purged_and_filled_again() {
     let events = taker.peers.follow(&filler.me, KEY, lease, follower(&taker), false, 0).await;
     let mut events = events.unwrap().boxed();
     events.next().await.unwrap().unwrap();
-    let newer = filler.begin(Some(LENGTH), Some(LeaseId(78))).await;
-    filler.fills.register_growing(&newer);
+    let newer = filler.begin(Some(LENGTH), Some(lease)).await;
+    filler.fills.register_fill(&newer);
     let read_chunk = async |index: u32| {
         let target = crate::ChunkTarget { key: KEY, object: None, growth: lease.0 };
         let mut chunks = taker.peers.chunks(&filler.me, target, &[index]).await.unwrap();

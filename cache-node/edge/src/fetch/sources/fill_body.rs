@@ -86,7 +86,7 @@ impl FlightJob {
     /// Makes a body from the origin available to readers on this and other nodes.
     pub(crate) fn expose_growing(&mut self, partial: Arc<PartialObject>) -> Arc<Live> {
         let live = Live::new(partial, self.lease.map(|lease| lease.id));
-        self.inner.fills.register_growing(&live);
+        self.inner.fills.register_fill(&live);
         self.expose_to_readers(live.clone(), ResponseSource::Origin);
         self.entry.live(live.clone());
         // Other nodes follow the fill, so that no byte is lost with this node.
