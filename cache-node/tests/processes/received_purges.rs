@@ -99,26 +99,32 @@ fn a_purge_that_fails_without_a_quorum_is_completed_later() {
 }
 
 #[test]
-fn a_rollback_of_the_origin_brings_no_purged_page_back() {
+fn a_rollback_brings_no_purged_page_back() {
     let [blue, green] = [VersionedOrigin::start(), VersionedOrigin::start()];
     let cluster = share_cluster(3);
     let site = cluster.add_site(blue.url());
-    let control = |member, words: &[&str]| {
-        let finished = cluster.control(member, words);
-        assert_eq!(finished.code, Some(0), "{words:?}: {}", finished.errors);
-    };
-    for member in ["node-1", "super-0"] {
-        let switch_to = |origin: &VersionedOrigin| {
-            control(member, &["site", "set", site.name(), &format!("origin={}", origin.url())]);
+    let [to_blue, to_green] = [&blue, &green].map(|origin| format!("origin={}", origin.url()));
+    let add_route = format!("path+={{prefix='/d/', origin='{}'}}", green.url());
+    let changes = [
+        ("node-1", &*to_green, &*to_blue),
+        ("super-0", &*to_green, &*to_blue),
+        ("node-1", &*add_route, "path-={prefix='/d/'}"),
+        ("node-1", "key.ignore=['a']", "key.ignore=[]"),
+    ];
+    for (number, (member, change, rollback)) in changes.into_iter().enumerate() {
+        let control = |words: &[&str]| {
+            let finished = cluster.control(member, words);
+            assert_eq!(finished.code, Some(0), "{words:?}: {}", finished.errors);
         };
-        let target = format!("/{member}");
+        let target = format!("/d/{number}?a=1");
         store_pages(&cluster, &site, std::slice::from_ref(&target));
-        switch_to(&green);
+        control(&["site", "set", site.name(), change]);
         let version = blue.change();
-        control(member, &["purge", &site.url(&target)]);
-        switch_to(&blue);
+        control(&["purge", &site.url(&target)]);
+        control(&["site", "set", site.name(), rollback]);
         for node in 0..3 {
-            assert_eq!(parse_version(&site.edge(node).get(&target).unwrap().body), version);
+            let page = site.edge(node).get(&target).unwrap();
+            assert_eq!(parse_version(&page.body), version, "{change}");
         }
     }
 }

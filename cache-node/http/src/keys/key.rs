@@ -56,14 +56,17 @@ pub fn spelled_key(secret: &[u8; 32], url: ObjectKey, target: &str) -> ObjectKey
     to_key(hasher.update(b"shoal spelled v1").update(url.as_bytes()).update(path.as_bytes()))
 }
 
-/// Whether a change of a site gives all its URLs other keys. Purges by URL then miss the objects under the
-/// former keys, which an opposite change would bring back.
-pub fn moves_all_keys(before: &Site, after: &Site) -> bool {
-    let sample_key = |site: &Site| {
-        let url = object_key(&[0; 32], site, "sample.invalid", "/");
-        site.key.key(&[0; 32], url, &http::HeaderMap::new(), false)
+/// Whether a change of a site, or of its path rules, gives URLs other keys. Purges by URL then miss the
+/// objects under the former keys, which an opposite change would bring back.
+pub fn moves_keys(before: &Site, after: &Site) -> bool {
+    let describe =
+        |site: &Site| (object_key(&[0; 32], site, "sample.invalid", "/"), site.key.clone());
+    let describe_all = |site: &Site| {
+        let own = describe(site);
+        let rules = site.paths.iter().map(|rule| (rule.paths.clone(), describe(&rule.site)));
+        (rules.filter(|(_, keys)| *keys != own).collect::<Vec<_>>(), own)
     };
-    sample_key(before) != sample_key(after)
+    describe_all(before) != describe_all(after)
 }
 
 /// The key of the content that a redirect leads to, derived from the key of the requested URL.

@@ -2,6 +2,7 @@
 
 use shoal_http::keys::key::legacy_key;
 use shoal_proto::{Manifest, ObjectHead};
+use tokio::io::AsyncWriteExt;
 
 use super::rig::*;
 
@@ -97,6 +98,24 @@ async fn token_purges_only_within_its_scope() {
         assert_eq!(purge(&rig, path, lines).await.status(), status, "{path} {lines}");
     }
     assert!(!is_stored(&rig, "/mine/x").await);
+}
+
+#[tokio::test]
+async fn purges_over_http2_are_carried_out_although_the_connection_ends_with_them() {
+    let rig = start_with_tagged_pages("{ from = [\"127.0.0.0/8\"] }").await;
+    let mut bytes = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0".to_vec();
+    for (stream, path) in [1, 3, 5].into_iter().zip(TAGGED_PAGES) {
+        // The method, the scheme, the host and the path in HPACK; the flags end headers and stream.
+        let block =
+            [&b"\x02\x05PURGE\x86\x01\x06a.test\x04"[..], &[path.len() as u8], path.as_bytes()]
+                .concat();
+        bytes.extend([0, 0, block.len() as u8, 1, 5, 0, 0, 0, stream]);
+        bytes.extend(block);
+    }
+    let mut stream = rig.connect().await;
+    stream.write_all(&bytes).await.unwrap();
+    stream.shutdown().await.unwrap();
+    until(|| rig.cluster.count_stored() == 0).await;
 }
 
 #[tokio::test]

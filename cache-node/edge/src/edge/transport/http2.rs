@@ -93,6 +93,8 @@ pub(crate) struct Http2Stream {
     pub(crate) socket: Arc<Http2Socket>,
     watchdog: IdleWatchdog,
     timer: Pin<Box<Sleep>>,
+    /// The end of the client's bytes, until h2 learns of it.
+    end: Option<io::Result<()>>,
 }
 
 impl Http2Stream {
@@ -105,7 +107,7 @@ impl Http2Stream {
         let state = Mutex::new(Http2SocketState { socket, read, batch, written: 0, stall });
         let watchdog = IdleWatchdog::new(since, limit, Duration::from_millis(config.idle_ms));
         let timer = Box::pin(tokio::time::sleep(watchdog.check_interval()));
-        Self { socket: Arc::new(Http2Socket { state, connection }), watchdog, timer }
+        Self { socket: Arc::new(Http2Socket { state, connection }), watchdog, timer, end: None }
     }
 
     pub(crate) fn connection(&self) -> &Arc<ClientConnection> {
@@ -119,7 +121,10 @@ impl AsyncRead for Http2Stream {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let Self { socket, watchdog, timer } = &mut *self;
+        let Self { socket, watchdog, timer, end } = &mut *self;
+        if let Some(end) = end.take() {
+            return Poll::Ready(end);
+        }
         let mut state = socket.state.lock();
         if !state.read.is_empty() {
             let count = state.read.len().min(buf.remaining());
@@ -127,8 +132,17 @@ impl AsyncRead for Http2Stream {
             state.read.advance(count);
             return Poll::Ready(Ok(()));
         }
-        if let Poll::Ready(read) = Pin::new(&mut state.socket).poll_read(cx, buf) {
-            return Poll::Ready(read);
+        let filled = buf.filled().len();
+        match Pin::new(&mut state.socket).poll_read(cx, buf) {
+            Poll::Ready(Ok(())) if buf.filled().len() > filled => return Poll::Ready(Ok(())),
+            // At the end, h2 drops the requests that it has just read. It returns them first if it has
+            // to wait once, so that a purge is carried out although its sender has left.
+            Poll::Ready(read) => {
+                *end = Some(read);
+                cx.waker().wake_by_ref();
+                return Poll::Pending;
+            }
+            Poll::Pending => {}
         }
         let written = state.written;
         drop(state);
