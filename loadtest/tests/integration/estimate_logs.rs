@@ -152,7 +152,16 @@ async fn a_bill_from_an_unevenly_covered_or_short_period_is_called_unreliable() 
     let small = generate_site("b.test", 10, 0, 9 * STEP_S);
     let large = generate_site("b.test", 200_000, 0, 9 * STEP_S);
     let later = generate_site("a.test", 50_000, REQUESTS * STEP_S, STEP_S);
+    let shift = |host, hours: u64| generate_site(host, 50_000, hours * STEP_S, STEP_S);
+    let vary = |bytes: fn(u64) -> u64| {
+        generate_log(|n| json!({ "target": format!("/{n}"), "bytes": bytes(n / 25) }))
+    };
     for (files, wanted) in [
+        (vec![("a.log", main.clone()), ("b.log", shift("a.test", 80))], Some("One log covers")),
+        (vec![("a.log", main.clone()), ("b.log", shift("b.test", 200))], Some("One log covers")),
+        (vec![("a.log", vary(|day| if day % 7 > 4 { 5000 } else { 50_000 }))], None),
+        (vec![("a.log", vary(|day| if day == 3 { 50_000 } else { 5000 }))], None),
+        (vec![("a.log", vary(|day| if day > 3 { 50_000 } else { 5000 }))], Some("little or no")),
         (vec![("a.log", main.clone()), ("b.log", large)], Some("One log covers")),
         (vec![("a.log", main.clone() + &small)], Some("little or no traffic on")),
         (vec![("a.log", generate_site("a.test", 50_000, 0, 120))], Some("for the whole month")),
@@ -168,11 +177,21 @@ async fn a_bill_from_an_unevenly_covered_or_short_period_is_called_unreliable() 
 
 #[tokio::test]
 async fn the_host_is_the_site_and_not_the_server() {
-    for (server, key) in [("192.0.2.1", "http_host"), ("web", "vhost"), ("::1", "server_name")] {
+    for (server, key) in [
+        ("192.0.2.1", "http_host"),
+        ("::1", "server_name"),
+        ("web", "vhost"),
+        ("web", "server_name"),
+        ("web", "domain"),
+        ("web", "request_host"),
+    ] {
         let log = generate_log(
             |n| json!({ "host": server, (key): format!("{}.test", n % 2), "target": format!("/{}", n / 2) }),
         );
-        assert_eq!(find_offload_pct(&estimate(&[("log", log)], "").await), 0.0, "{key}");
+        let report = estimate(&[("log", log)], "").await;
+        assert_eq!(find_offload_pct(&report), 0.0, "{key}");
+        let is_doubted = report["warnings"].to_string().contains("name different hosts");
+        assert_eq!(is_doubted, server == "web", "{key}");
     }
     for (host, wanted) in [("_", "has no host"), ("192.0.2.1", "those of your servers")] {
         let report = estimate(&[("log", generate_site(host, 50_000, 0, STEP_S))], "").await;

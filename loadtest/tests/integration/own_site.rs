@@ -172,13 +172,27 @@ async fn a_replay_that_gets_a_placeholder_does_not_pass() {
         ("--min-content 0", "/same/", 0, &[]),
         ("", "/unchanged/", 0, &["no_content", "other_content"]),
         ("", "/app/", 4000, &["other_content"]),
-        ("", "/app/", 100, &[]),
+        ("", "/app/", 100, &["other_content"]),
+        ("", "/app/", 5, &[]),
         ("", "/film?", 4000, &[]),
     ] {
         let lines = (0..8).map(|n| format!("0,{path}{n},200,{}\n", 5000 + n * step_bytes));
         let log = format!("time,url,status,bytes\n{}", lines.collect::<String>());
         let output = site.run(&format!("{flags} --real-paths --trace"), &log).await;
         assert_eq!(list_reasons(&output), expected, "{flags} {log}");
+    }
+}
+
+#[tokio::test]
+async fn a_replay_fails_if_most_paths_get_one_length_against_the_log() {
+    let Some(site) = OwnSite::start("").await else { return };
+    for n in 0..30 {
+        fs::write(site.folder.path().join(format!("film{n}")), vec![0_u8; 100 + n * 15]).unwrap();
+    }
+    for (path, expected) in [("/weak/", &["other_content"][..]), ("/film", &[])] {
+        let lines = (0..30).map(|n| format!("0,{path}{n},200,{}\n", 300 + n * 15));
+        let log = format!("time,url,status,bytes\n{}", lines.collect::<String>());
+        assert_eq!(list_reasons(&site.run("--real-paths --trace", &log).await), expected, "{path}");
     }
 }
 

@@ -178,10 +178,8 @@ impl LoadRun {
         if let Some(tag) = tag.filter(|tag| tag.len() <= TAG_BYTES_MAX) {
             seen.tags.insert(due.object, tag.to_owned());
         }
-        let hash = hasher.finalize();
-        sample.is_as_logged =
-            seen.logged.compare(url, due.spec, &head, hash, sample.received_bytes);
-        let is_same = identity.and_then(|identity| seen.compare(identity, hash));
+        sample.is_as_logged = seen.logged.compare(url, due.spec, &head, sample.received_bytes);
+        let is_same = identity.and_then(|identity| seen.compare(identity, hasher.finalize()));
         sample.compared = is_same.is_some();
         if is_same == Some(false) {
             let detail = "the body differs from an earlier one with the same strong ETag";

@@ -72,6 +72,7 @@ impl LogDoubts<'_> {
             }
             NoteKind::GuessedColumns => (WarningKind::Format, None),
             NoteKind::GuessedFormat => (WarningKind::Format, Some(lines / requests)),
+            NoteKind::GuessedHost => (WarningKind::Host, Some(lines / requests)),
             NoteKind::NoStatus => {
                 (WarningKind::Status, Some(lines / requests * self.offload_pct / 100.0))
             }

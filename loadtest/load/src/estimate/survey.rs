@@ -56,7 +56,7 @@ impl LogSurvey {
         self.symptoms.add(request, self.rules.find_host(request), volume);
         self.minutes.add(self.at_ms, self.at_ms, volume);
         if request.at_s.is_some() {
-            self.spans.add(request.series, self.at_ms, volume);
+            self.spans.add(request, self.rules.find_host(request), self.at_ms, volume);
         }
         match self.rules.classify(request) {
             Ok(mut terms) => {

@@ -5,6 +5,7 @@ use std::str::FromStr;
 use strum::{EnumCount, EnumString, IntoStaticStr};
 
 use super::formats::NAMES;
+use super::line::strip_port;
 use super::reading::is_address;
 
 /// A field of a log.
@@ -83,11 +84,14 @@ pub(super) struct FieldValues {
     texts: [String; LogField::COUNT],
     /// For each field that was found, the position of its name in [`list_names`].
     ranks: [Option<usize>; LogField::COUNT],
+    /// The rank of a field that names another host than the preferred one.
+    pub(super) rival_host: Option<usize>,
 }
 
 impl FieldValues {
     pub(super) fn clear(&mut self) {
         self.ranks = Default::default();
+        self.rival_host = None;
     }
 
     /// Sets a field, unless it has a value under a preferred name. `-` stands for an empty value,
@@ -98,6 +102,12 @@ impl FieldValues {
         let order = |value: &[u8], rank: usize| {
             (value.is_empty(), is_host && std::str::from_utf8(value).is_ok_and(is_address), rank)
         };
+        if is_host
+            && let Some(known_rank) = self.rank(field).filter(|it| *it != rank)
+            && are_different_names(self.text(field), &String::from_utf8_lossy(value))
+        {
+            self.rival_host = Some(known_rank.max(rank));
+        }
         let known = self.text(field).as_bytes();
         if self.rank(field).is_some_and(|it| order(known, it) <= order(value, rank)) {
             return;
@@ -123,4 +133,11 @@ impl FieldValues {
     pub(super) fn text(&self, field: LogField) -> &str {
         if self.has(field) { &self.texts[field as usize] } else { "" }
     }
+}
+
+/// Whether two logged hosts are both names, and not the same.
+fn are_different_names(one: &str, other: &str) -> bool {
+    let [one, other] = [one, other].map(strip_port);
+    !one.eq_ignore_ascii_case(other)
+        && [one, other].iter().all(|it| !it.is_empty() && !is_address(it))
 }

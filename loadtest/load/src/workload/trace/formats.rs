@@ -132,8 +132,9 @@ pub(super) const NAMES: [(&str, &str); 7] = [
         "",
         "time=time_ms,time,timestamp,ts,time_iso8601,msec,time_local,@timestamp,datetime,seconds,\
          time_s,timestamp_ms,time_us,time_ns date=date method=method,request_method \
-         host=http_host,vhost,host,server_name,domain url=target,request_uri request=request \
-         path=uri,url,path,request_path query=query,args,query_string,request_query \
+         host=http_host,request_host,vhost,server_name,domain,host url=target,request_uri \
+         request=request path=uri,url,path,request_path \
+         query=query,args,query_string,request_query \
          status=status,response_status,status_code,statusCode size=object_size \
          bytes=bytes,body_bytes_sent,bodyBytesSent,size,bytes_sent,bytesSent \
          range=content_range,sent_http_content_range,contentRange,range,http_range \

@@ -177,7 +177,7 @@ pub(crate) fn split_url(url: &str) -> (&str, &str) {
     (authority.rsplit('@').next().unwrap_or(authority), target)
 }
 
-fn strip_port(address: &str) -> &str {
+pub(super) fn strip_port(address: &str) -> &str {
     match address.rsplit_once(':') {
         Some((host, port))
             if port.parse::<u16>().is_ok() && (host.ends_with(']') || !host.contains(':')) =>

@@ -18,6 +18,8 @@ pub(crate) enum NoteKind {
     GuessedColumns,
     /// `--log-format` has no format for a file, or several; or a detected format is ambiguous.
     GuessedFormat,
+    /// Two fields name different hosts.
+    GuessedHost,
     NoStatus,
     UnreadableTime,
     OwnRequests,

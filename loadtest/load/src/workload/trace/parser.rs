@@ -181,6 +181,17 @@ impl LineParser {
         is_common && lines.iter().take(VOTES_ENOUGH).any(|line| find_next_word(line).is_some())
     }
 
+    /// The used and the other key or column, if they name different hosts in the last line and no
+    /// format says which is the site.
+    pub(super) fn find_rival_hosts(&self, layout: &LineLayout) -> Option<[&str; 2]> {
+        if !matches!(layout, LineLayout::Json | LineLayout::Columns(_)) {
+            return None;
+        }
+        let rival = &self.names[self.values.rival_host?];
+        let used = &self.names[self.values.rank(LogField::Host)?];
+        used.format.is_empty().then_some([used.name.as_str(), rival.name.as_str()])
+    }
+
     /// The key, column or variable that gave the last line's `field`.
     fn name_field(&self, layout: &LineLayout, field: LogField) -> Option<&str> {
         let rank = self.values.rank(field)?;

@@ -191,6 +191,7 @@ impl<'a> LogScanner<'a> {
         self.parser.request.series = self.number_series();
         let mut reading = LogReading::default();
         let mut has_content = false;
+        let (mut host_doubt, mut host_doubt_lines) = (None, 0);
         while source.read(&mut line)? {
             if line.number <= last_line {
                 continue;
@@ -216,6 +217,15 @@ impl<'a> LogScanner<'a> {
                 has_content = is_content;
             }
             reading.count(request);
+            if let Some([used, rival]) = self.parser.find_rival_hosts(&layout) {
+                host_doubt_lines += 1;
+                host_doubt.get_or_insert_with(|| {
+                    format!(
+                        "`{used}` and `{rival}` name different hosts, and `{used}` was taken for \
+                         the site; choose one with --field host=NAME"
+                    )
+                });
+            }
             self.unused.retain(|name| !self.parser.values.has(name.field));
             self.unplaced_ranges += u64::from(request.response.lacks_offset());
             (self.on_request)(request)?;
@@ -224,6 +234,9 @@ impl<'a> LogScanner<'a> {
         self.last_lines.insert(start_hash, last_line);
         if let Some(doubt) = doubt {
             self.note(NoteKind::GuessedFormat, reading.requests, &doubt);
+        }
+        if let Some(doubt) = host_doubt {
+            self.note(NoteKind::GuessedHost, host_doubt_lines, &doubt);
         }
         self.note_missing_fields(&reading);
         self.add_reading(reading);
