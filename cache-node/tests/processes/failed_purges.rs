@@ -32,6 +32,13 @@ fn assert_call_fails_with_report(cluster: &Cluster, member: &str) {
     assert_eq!(report["error"]["code"], "unavailable", "{member}: {report}");
 }
 
+/// Nodes are not listed as down at the same moment, so the first verdict may name only some.
+fn await_summary(cluster: &Cluster, member: &str, summary: &str) -> Value {
+    until(summary, DEADLINE, || {
+        Some(cluster.status(member)["health"].take()).filter(|health| health["summary"] == summary)
+    })
+}
+
 fn await_finding(cluster: &Cluster, member: &str, code: &str) -> Value {
     until(code, DEADLINE, || {
         let health = cluster.status(member)["health"].take();
@@ -71,8 +78,8 @@ fn purges_fail_until_most_nodes_are_declared_lost() {
     cluster.until_witnesses_are_known();
     cluster.kill("node-1");
     cluster.kill("node-2");
-    let health = await_finding(&cluster, "super-0", "most_nodes_down");
-    assert_eq!(health["summary"], "purges fail: node-1, node-2 are down");
+    await_finding(&cluster, "super-0", "most_nodes_down");
+    await_summary(&cluster, "super-0", "purges fail: node-1, node-2 are down");
     await_blockers(&cluster, 2.0);
     for (name, fault) in [("node-0", "is up"), ("super-0", "is a super-node"), ("x", "no node")] {
         let refused = cluster.control("node-0", &["node", "lost", "node-1", name]);
@@ -112,8 +119,12 @@ fn the_status_reports_failing_purges_although_most_nodes_are_up() {
         });
     }
     assert_call_fails_with_report(&cluster, "node-0");
-    let health = await_finding(&cluster, "node-0", "most_nodes_down");
-    assert_eq!(health["summary"], "purges fail: node-1, node-2 are up, but not confirming them");
+    await_finding(&cluster, "node-0", "most_nodes_down");
+    await_summary(
+        &cluster,
+        "node-0",
+        "purges fail: node-1, node-2 are up, but not confirming them",
+    );
     await_blockers(&cluster, 2.0);
 
     journals.iter().for_each(|journal| fs::remove_dir(journal).unwrap());
@@ -138,11 +149,8 @@ fn nodes_that_run_without_the_cluster_port_are_declared_lost_only_by_force() {
     let _super_node = cluster.revive("super-0");
 
     for member in ["super-0", "node-0"] {
-        let health = until("both nodes are disconnected", DEADLINE, || {
-            let health = cluster.status(member)["health"].take();
-            let summary = "purges fail: node-0, node-1 are running, but disconnected";
-            (health["summary"] == summary).then(|| health.to_string())
-        });
+        let summary = "purges fail: node-0, node-1 are running, but disconnected";
+        let health = await_summary(&cluster, member, summary).to_string();
         assert!(health.contains("cluster port") && !health.contains("node lost"), "{health}");
         let text = run(&mut shoal(&["status", "--admin", cluster.admin_url(member)])).output;
         let is_down = |line: &str| line.split(' ').any(|word| word == "down" || word == "joining");
@@ -164,9 +172,10 @@ fn nodes_that_run_without_the_cluster_port_are_declared_lost_only_by_force() {
 
     let forced = cluster.control("super-0", &["node", "lost", "--force", "node-0"]);
     assert_eq!(forced.output, "declared lost: node-0\n", "{}", forced.errors);
-    await_blockers(&cluster, 0.0);
+    // The other node is now the only witness, so purges still need it.
     cluster.kill("node-1");
     assert_eq!(cluster.control("super-0", &["node", "lost", "node-1"]).code, Some(0));
+    await_blockers(&cluster, 0.0);
 }
 
 #[test]
