@@ -65,6 +65,8 @@ struct Forecast<'a> {
     args: &'a EstimateArgs,
     survey: &'a LogSurvey,
     unlimited: ReplayTotals,
+    /// The result of [`compute_read_factor`], which is the same for every size.
+    read_factor: f64,
 }
 
 pub(super) fn build_report(
@@ -78,14 +80,13 @@ pub(super) fn build_report(
         "single objects have too many ranges for a sample; give the logs of a shorter period"
     );
     let unlimited = ReplayTotals::simulate(&survey.sample, UNLIMITED_BYTES, args.nodes);
-    let forecast = Forecast { args, survey: &survey, unlimited };
+    let read_factor = compute_read_factor(&survey.sample);
+    let forecast = Forecast { args, survey: &survey, unlimited, read_factor };
     let sizes = forecast.simulate_sizes();
     let compute_gain =
         |it: &ReplayTotals| it.sum(0).subtract(unlimited.sum(0)).to_share(survey.total);
-    let enough = sizes.iter().find(|(_, totals)| {
-        let gain = compute_gain(totals);
-        gain.requests_pct.max(gain.bytes_pct) <= LITTLE_GAIN_POINTS
-    });
+    let enough =
+        sizes.iter().find(|(_, totals)| compute_gain(totals).max_pct() <= LITTLE_GAIN_POINTS);
     let (disk_bytes, totals) = enough.or(sizes.last()).context("no size to compare; add --disk")?;
     let lifetimes = if forecast.assumes_lifetimes() { args.lifetimes.len() } else { 1 };
     let mut clusters = Vec::new();
@@ -171,7 +172,7 @@ impl Forecast<'_> {
             offloaded: self.compute_offloaded(totals, index).scale(factor),
             offloaded_max: self.compute_offloaded(&self.unlimited, index).scale(factor),
             filled_bytes: totals.fills.bytes * factor,
-            read_factor: compute_read_factor(&self.survey.sample),
+            read_factor: self.read_factor,
             disk_bytes,
             nodes: self.args.count_nodes(disk_bytes),
         };
