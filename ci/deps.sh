@@ -109,13 +109,14 @@ if wants more-clients; then
     need rpmbuild rpm
     need mvn maven
     need podman podman
-    # With nginx and php-cgi in the same installation, WordPress does not pull in Apache.
+    # With nginx and php-cgi in the same installation, WordPress and DokuWiki do not pull in Apache.
     need php-cgi php-cgi
     need php php
     [ -d /usr/share/wordpress ] || packages+=(wordpress)
     [ -d /usr/share/wordpress/wp-content/themes/twentytwentyone ] ||
         packages+=(wordpress-theme-twentytwentyone)
     need mariadbd mariadb-server-core
+    [ -d /usr/share/dokuwiki ] || packages+=(dokuwiki)
     need django-admin python3-django
     need certutil libnss3-tools
     need ffmpeg ffmpeg

@@ -15,10 +15,10 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 python_tools=(awscli==1.46.3 boto3==1.45.7 huggingface_hub==2.8.0 pyarrow==26.0.1)
 # It is large and no quick row needs it, so it has an environment of its own.
 transformers=(transformers==5.27.1 huggingface_hub==2.8.0)
-# Nor do quick rows need these: gRPC, Azure's SDKs and emulator, video players, and Yarn.
+# Nor do quick rows need these: gRPC, Azure's SDKs and emulator, video players, Yarn and Vite.
 sdks=(azure-storage-blob==12.31.1 grpcio==1.86.1)
 node_tools=(@azure/storage-blob@12.32.0 azurite@3.35.0 hls.js@1.7.5 shaka-player@4.16.50
-    @yarnpkg/cli-dist@4.19.0)
+    @yarnpkg/cli-dist@4.19.0 vite@8.4.6)
 # A server for buckets, and clients, as PROGRAM:PACKAGE. They come from conda-forge where PATH has none.
 conda_tools=(minio:minio-server=2025.01.20.14.49.07 rclone:rclone=1.73.3 s5cmd:s5cmd=2.3.0
     helm:kubernetes-helm=4.2.0 pnpm:pnpm=10.33.0 uv:uv=0.12.21 crane:crane=0.21.6 cosign:cosign=3.0.4

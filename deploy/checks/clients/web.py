@@ -1,4 +1,4 @@
-"""Rows of web sites, gRPC and video: real applications, most behind the recipes of docs/sites.md.
+"""Rows of web sites, gRPC and video: real applications, most behind a preset.
 
 Each row runs in a network namespace with only loopback, so that no browser or application can reach
 another host. A row returns what it observed, or raises `Trouble`."""
@@ -8,6 +8,10 @@ import pathlib
 import subprocess
 import sys
 
+import app_django
+import app_dokuwiki
+import app_vite
+import app_wordpress
 import web_django
 import web_grpc
 import web_haproxy
@@ -18,6 +22,11 @@ from bench import Bench
 from lab import Trouble
 
 ROWS = {
+    "app-wordpress": ("Chromium: WordPress with a shop", app_wordpress.check),
+    "app-django": ("Chromium: Django with uploads", app_django.check),
+    "app-dokuwiki": ("Chromium: DokuWiki with an ACL", app_dokuwiki.check),
+    "app-vite": ("Chromium: a Vite build", app_vite.check),
+    "deployments": ("Chromium: ten rolls of a Vite site", app_vite.check_deployments),
     "wordpress": ("WordPress: an editor and guests", web_wordpress.check),
     "django": ("Chromium: two sites over TLS", web_django.check),
     "hls": ("ffmpeg: 30 viewers, signed URLs", web_video.check),

@@ -1,6 +1,5 @@
-"""Two Django sites behind the recipe `app`, each with its own certificate, used with Chromium."""
+"""Two Django sites behind the preset `app`, each with its own certificate, used with Chromium."""
 
-import json
 import os
 import secrets
 import socket
@@ -8,7 +7,8 @@ import ssl
 
 from bench import run
 from lab import Trouble, eventually, fetch, free_port
-from web_tools import CertificateAuthority, apply_recipe, require, restart_with_edge_keys, start_cluster
+from web_browser import Browser, Tab
+from web_tools import CertificateAuthority, require, restart_with_edge_keys, set_preset, start_cluster
 
 SITES = ("app", "shop")
 STYLE = "/static/admin/css/base.css"
@@ -34,7 +34,7 @@ TEMPLATES = [{{"BACKEND": "django.template.backends.django.DjangoTemplates", "AP
                   "django.contrib.auth.context_processors.auth",
                   "django.contrib.messages.context_processors.messages"]}}}}]
 """
-# The front page claims to be public even for a user, so that only the recipe keeps it private.
+# The front page claims to be public even for a user, so that only the preset keeps it private.
 URLS = """
 from django.conf import settings
 from django.contrib import admin
@@ -47,73 +47,19 @@ def front_page(request):
 
 urlpatterns = [path("", front_page), path("admin/", admin.site.urls)]
 """
-FETCH = """return fetch(arguments[0], {cache: 'no-store'}).then(async response => ({
-    status: response.status, cache: response.headers.get('cache-status'),
-    coding: response.headers.get('content-encoding'), text: await response.text()}))"""
-SUBMIT_LOGIN = """const form = document.querySelector('#login-form');
-    form.username.value = arguments[0]; form.password.value = arguments[1]; form.submit()"""
 
 
-class Browser:
-    """Chromium, controlled over WebDriver. It trusts the CA, and resolves every site to one node."""
-
-    def __init__(self, bench, authority, plain_address, tls_port):
-        home, port = bench.new_home(), free_port()
-        (home / ".pki/nssdb").mkdir(parents=True)
-        database = ("certutil", "-d", f"sql:{home}/.pki/nssdb")
-        run(home, *database, "-N", "--empty-password")
-        run(home, *database, "-A", "-n", "test", "-t", "C,,", "-i", authority.certificate)
-        bench.start(["chromedriver", f"--port={port}"], home / "driver.log",
-                    env={"PATH": os.environ["PATH"], "HOME": str(home)})
-        self.url = f"http://127.0.0.1:{port}"
-        eventually("chromedriver", lambda: fetch(f"{self.url}/status", 2)[0] == 200)
-        flags = ["--headless=new", "--disable-gpu", "--disable-dev-shm-usage", "--disable-quic",
-                 "--no-first-run", "--no-proxy-server", "--disable-background-networking",
-                 "--disable-component-update", "--disable-sync", f"--user-data-dir={home}/profile",
-                 # Otherwise Chromium tries HTTPS by itself, and the site's redirect is not tested.
-                 "--disable-features=HttpsUpgrades",
-                 f"--host-resolver-rules=MAP *.example.com:80 {plain_address},"
-                 f"MAP *.example.com:443 127.0.0.1:{tls_port},MAP * ~NOTFOUND"]
-        if os.geteuid() == 0:
-            flags.append("--no-sandbox")
-        session = self.call("session", capabilities={"alwaysMatch": {"goog:chromeOptions": {"args": flags}}})
-        self.url += f"/session/{session['sessionId']}"
-        bench.lab.started.append(self)
-
-    def call(self, command, **body):
-        status, answer = fetch(f"{self.url}/{command}", 120, {"Content-Type": "application/json"},
-                               json.dumps(body).encode())
-        require(status == 200, f"Chromium: {command}: {status} {answer[:300]}")
-        return json.loads(answer)["value"]
-
-    def evaluate(self, script, *arguments):
-        return self.call("execute/sync", script=script, args=arguments)
-
-    def read_text(self):
-        return self.evaluate("return document.body?.innerText ?? ''")
-
-    def open(self, url):
-        """Returns the page's text."""
-        self.call("url", url=url)
-        return self.read_text()
-
-    def fetch(self, target):
-        return self.evaluate(FETCH, target)
-
-    def end(self):
-        fetch(self.url, method="DELETE")
-
-
-def start_django(bench, name, password):
-    """Starts a site whose only user is `NAME-admin`, and returns its URL."""
+def start_django(bench, name, password, urls=URLS, users=()):
+    """Starts a site with `users`, by default `NAME-admin`, and returns its URL."""
     home, port = bench.new_folder(name), free_port()
     (home / "settings.py").write_text(SETTINGS.format(name=name, secret=secrets.token_hex(32)))
-    (home / "urls.py").write_text(URLS)
+    (home / "urls.py").write_text(urls)
     variables = {"PATH": os.environ["PATH"], "PYTHONPATH": str(home), "DJANGO_SETTINGS_MODULE": "settings",
                  "DJANGO_SUPERUSER_PASSWORD": password}
     run(home, "django-admin", "migrate", **variables)
-    run(home, "django-admin", "createsuperuser", "--noinput", "--username", f"{name}-admin",
-        "--email", "admin@example.com", **variables)
+    for user in users or [f"{name}-admin"]:
+        run(home, "django-admin", "createsuperuser", "--noinput", "--username", user,
+            "--email", "admin@example.com", **variables)
     bench.start(["django-admin", "runserver", "--noreload", "--insecure", port], home / "server.log",
                 cwd=home, env=variables)
     url = f"http://127.0.0.1:{port}"
@@ -136,8 +82,8 @@ def check_site(browser, name, password):
     require_greeting(browser, name, "AnonymousUser", "; hit")
 
     browser.open(f"{site}/admin/")
-    browser.evaluate(SUBMIT_LOGIN, f"{name}-admin", password)
-    eventually(f"the login at {name}", lambda: "Site administration" in browser.read_text())
+    text = browser.submit("#login-form", username=f"{name}-admin", password=password)
+    require("Site administration" in text, f"the login at {name} failed: {text[:200]}")
     for _ in range(2):
         require_greeting(browser, name, f"{name}-admin", "fwd=bypass")
     eventually("a compressed style sheet", lambda: browser.fetch(STYLE)["coding"])
@@ -145,8 +91,7 @@ def check_site(browser, name, password):
     require("; hit" in style["cache"] and "#header" in style["text"],
             f"a user's style sheet is no hit, or is damaged: {style['cache']}")
 
-    browser.evaluate("document.querySelector('a[href*=logout], #logout-form button').click()")
-    eventually(f"the logout at {name}", lambda: "Logged out" in browser.read_text())
+    require("Logged out" in browser.click("a[href*=logout], #logout-form button"), f"the logout at {name} failed")
     require_greeting(browser, name, "AnonymousUser", "")
     return style["coding"]
 
@@ -176,8 +121,9 @@ def check(bench):
     node = cluster.nodes[0]
     restart_with_edge_keys(node, authority.edge_key(tls_port))
     for name in SITES:
-        apply_recipe(cluster, "app", start_django(bench, name, password), rename=name)
-    browser = Browser(bench, authority, node.edge.removeprefix("http://"), tls_port)
+        set_preset(cluster, name, "app", f"{name}.example.com", start_django(bench, name, password),
+                   "https.redirect=true")
+    browser = Tab(Browser(bench, authority, node.edge.removeprefix("http://"), tls_port))
 
     # The second certificate is added, and the first is renewed, while the node runs.
     require(is_certificate_refused(browser, second), f"Chromium opened {second} without its certificate")

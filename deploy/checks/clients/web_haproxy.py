@@ -1,11 +1,11 @@
-"""HAProxy passes TCP connections, plain and TLS, to two nodes with the recipe `www`. One node gets
+"""HAProxy passes TCP connections, plain and TLS, to two nodes with the preset `static`. One node gets
 version 1 of the PROXY protocol, the other version 2. Clients differ by their loopback address."""
 
 import re
 
 from bench import run
 from lab import eventually, fetch, free_port
-from web_tools import (CertificateAuthority, Visitor, apply_recipe, require, restart_with_edge_keys, set_site,
+from web_tools import (CertificateAuthority, Visitor, require, restart_with_edge_keys, set_preset, set_site,
                        start_cluster)
 
 HOST = "www.example.com"
@@ -95,8 +95,8 @@ def check(bench):
     (root / "www/a.html").write_text(PAGE)
     cluster = start_cluster(bench, len(VERSIONS))
     routes = [Route(bench, authority, *pair) for pair in zip(cluster.nodes, VERSIONS, strict=True)]
-    apply_recipe(cluster, "www", bench.files(root))
-    set_site(cluster, "www", f'purge.from=["{PUBLISHER}"]')
+    set_preset(cluster, "www", "static", HOST, bench.files(root), "origin_path=/www", "https.redirect=true",
+               f'purge.from=["{PUBLISHER}"]')
     config = bench.folder / "haproxy.cfg"
     config.write_text(DEFAULTS + "".join(route.config for route in routes))
     haproxy = bench.start(["haproxy", "-db", "-f", config], bench.folder / "haproxy.log")

@@ -1,4 +1,4 @@
-"""Players in Chromium behind the recipe `video`: hls.js for low-latency HLS, Shaka Player for live DASH.
+"""Players in Chromium behind the preset `video`: hls.js for low-latency HLS, Shaka Player for live DASH.
 
 One player watches at each of two nodes, and a control watches at the origin. Each must follow the stream,
 and every response is compared with the encoder's file."""
@@ -9,10 +9,10 @@ import pathlib
 
 from bench import run
 from lab import eventually, free_port
-from web_django import Browser
+from web_browser import Browser, Tab
 from web_packager import PART_S, PARTS_AT_START, Packager, Stream
-from web_tools import CertificateAuthority, Visitor, apply_recipe, require, start_cluster
-from web_video import FFMPEG, HOST, PREFIX, sign_cookie, sign_prefix_query, write_key
+from web_tools import CertificateAuthority, Visitor, require, start_cluster
+from web_video import FFMPEG, HOST, PREFIX, set_video_site, sign_cookie, sign_prefix_query, write_key
 
 NODES, STREAM_S, FRAMES_PER_S = 2, 16, 10
 PLAY_S_MAX = STREAM_S + 20
@@ -71,12 +71,11 @@ class Audience:
         key = bench.new_folder("secrets") / "video-1"
         write_key(key)
         cluster = start_cluster(bench, NODES, "--secrets-dir", key.parent)
-        apply_recipe(cluster, "video", bench.proxy(origin))
+        set_video_site(cluster, bench.proxy(origin), key)
         self.counter, self.nodes, self.cookies = bench.origins[-1], cluster.nodes, sign_cookie(key, 0)
         authority = CertificateAuthority(bench)
         for name, url in {"control without Shoal": origin, **{it.name: it.edge for it in self.nodes}}.items():
-            browser = self.browsers[name] = Browser(bench, authority, url.removeprefix("http://"), free_port())
-            browser.call("timeouts", script=2000 * PLAY_S_MAX)
+            browser = self.browsers[name] = Tab(Browser(bench, authority, url.removeprefix("http://"), free_port()))
             browser.open(f"{PREFIX}player.html{sign_prefix_query(key, 0)}")
             for cookie in self.cookies.items():
                 browser.evaluate("document.cookie = arguments[0]", "=".join(cookie))

@@ -1,17 +1,14 @@
-"""What the rows of web.py share: the manual's recipes, certificates, and an HTTP client."""
+"""What the rows of web.py share: sites, certificates, and an HTTP client."""
 
 import dataclasses
 import http.client
-import re
+import os
+import socket
 import subprocess
 import urllib.parse
 
 from bench import CLIENT_S_MAX, run
-from lab import BIN, ROOT, Cluster, Trouble, with_key
-
-# The addresses that all recipes use.
-RECIPE_ORIGIN = "http://10.0.0.9:8000"
-RECIPE_SERVER = "10.0.0.9"
+from lab import BIN, Cluster, Trouble, eventually, free_port, with_key
 
 
 def require(condition, problem):
@@ -40,15 +37,23 @@ def set_site(cluster, *arguments):
               "--token-file", cluster.facts["token_file"])
 
 
-def apply_recipe(cluster, name, origin, rename=None):
-    """Sets the site `name` as docs/sites.md has it, with loopback instead of its addresses."""
-    _, recipes = (ROOT / "docs/sites.md").read_text().split("\n## Recipes\n")
-    found = re.search(rf'```toml\n(\[\[site\]\]\nname = "{name}"\n.*?)```', recipes, re.DOTALL)
-    require(found and RECIPE_ORIGIN in found[1], f"no recipe {name} with the origin {RECIPE_ORIGIN}")
-    text = found[1].replace(RECIPE_ORIGIN, origin).replace(RECIPE_SERVER, "127.0.0.1")
-    file = cluster.lab.folder / f"{rename or name}.toml"
-    file.write_text(text.replace(f'"{name}', f'"{rename or name}'))
-    set_site(cluster, file)
+def set_preset(cluster, name, preset, host, origin, *keys):
+    set_site(cluster, name, f"preset={preset}", f"hosts={host}", f"origin={origin}", *keys)
+
+
+def is_listening(port):
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
+def start_php(bench):
+    """Returns the port of a FastCGI server."""
+    port = free_port()
+    # By default, it ends after 500 requests.
+    bench.start(["php-cgi", "-d", f"session.save_path={bench.new_folder('sessions')}", "-b", f"127.0.0.1:{port}"],
+                bench.folder / "php.log", env={**os.environ, "PHP_FCGI_MAX_REQUESTS": "0"})
+    eventually("PHP", lambda: is_listening(port))
+    return port
 
 
 class CertificateAuthority:

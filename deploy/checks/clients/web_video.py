@@ -1,4 +1,4 @@
-"""A live HLS stream from ffmpeg behind the recipe `video`, for 30 viewers on three nodes.
+"""A live HLS stream from ffmpeg behind the preset `video`, for 30 viewers on three nodes.
 
 Each node has one ffmpeg as a player. The other viewers are threads that follow the playlist and compare
 every segment with the encoder's file. Every viewer has a signature of its own."""
@@ -10,7 +10,7 @@ import time
 
 from bench import CLIENT_S_MAX, run
 from lab import eventually
-from web_tools import Visitor, apply_recipe, require, run_shoal, start_cluster
+from web_tools import Visitor, require, run_shoal, set_preset, start_cluster
 
 HOST = "video.example.com"
 PREFIX = f"http://{HOST}/live/"
@@ -93,13 +93,17 @@ def write_key(file):
     file.write_bytes(base64.urlsafe_b64encode(secrets.token_bytes(16)))
 
 
+def set_video_site(cluster, origin, key):
+    set_preset(cluster, "video", "video", HOST, origin, f'signed_urls.keys=["{key.name}"]')
+
+
 def check(bench):
     root, key = bench.new_folder("stream"), bench.new_folder("secrets") / "video-1"
     folder = root / "live"
     folder.mkdir()
     write_key(key)
     cluster = start_cluster(bench, NODES, "--secrets-dir", key.parent)
-    apply_recipe(cluster, "video", bench.files(root))
+    set_video_site(cluster, bench.files(root), key)
     nodes = cluster.nodes
     players = [(bench.new_home(), node, sign_cookie(key, number)) for number, node in enumerate(nodes)]
     viewers = [(nodes[number % NODES], folder,

@@ -1,4 +1,4 @@
-"""Debian's WordPress, with MariaDB, PHP and nginx, behind the recipe `blog`."""
+"""Debian's WordPress, with MariaDB, PHP and nginx, behind the preset `wordpress`."""
 
 import gzip
 import html
@@ -7,10 +7,11 @@ import re
 import secrets
 import shutil
 import tempfile
+import types
 
 from bench import run
-from lab import eventually, free_port
-from web_tools import Visitor, apply_recipe, require, set_site, start_cluster
+from lab import eventually
+from web_tools import Visitor, require, set_preset, start_cluster, start_php
 
 HOST = "blog.example.com"
 POST = "/hello-world/"
@@ -52,15 +53,19 @@ update_option('show_avatars', 0);
 update_option('permalink_structure', '/%postname%/');
 delete_option('rewrite_rules');
 """
-NGINX_RULES = r"""if ($host != {host}) {{ return 421; }}
+NGINX_RULES = r"""include /etc/nginx/mime.types; if ($host != {host}) {{ return 421; }}
 index index.php; location / {{ try_files $uri $uri/ /index.php?$args; }}
 location ~ \.php$ {{ include /etc/nginx/fastcgi.conf; fastcgi_param HTTP_HOST $http_host;
     fastcgi_buffering off; fastcgi_pass 127.0.0.1:{port}; }}"""
 
 
-def start_wordpress(bench, socket, password):
-    """Returns the origin's URL."""
+def start_wordpress(bench, password):
+    """Installs WordPress in the folder `wordpress`, and returns the origin's URL."""
     home, data = bench.new_home(), bench.new_folder("database")
+    # The path of a socket has at most 107 bytes, so it cannot be in the row's folder.
+    sockets = tempfile.TemporaryDirectory()
+    bench.lab.started.append(types.SimpleNamespace(end=sockets.cleanup))
+    socket = pathlib.Path(sockets.name) / "mariadb"
     (data / "wordpress").mkdir()
     bench.start(["mariadbd", "--no-defaults", "--user=root", f"--datadir={data}", f"--socket={socket}",
                  "--skip-networking", "--skip-grant-tables", "--innodb-log-file-size=8M"],
@@ -74,9 +79,7 @@ def start_wordpress(bench, socket, password):
     (home / "install.php").write_text(INSTALL.format(host=HOST, password=password))
     eventually("MariaDB", socket.exists)
     run(home, "php", home / "install.php", cwd=root)
-    port = free_port()
-    bench.start(["php-cgi", "-b", f"127.0.0.1:{port}"], bench.folder / "php.log")
-    return bench.files(root, rules=NGINX_RULES.format(host=HOST, port=port))
+    return bench.files(root, rules=NGINX_RULES.format(host=HOST, port=start_php(bench)))
 
 
 def log_in(node, password):
@@ -167,21 +170,19 @@ def log_out(node, editor):
 
 def check(bench):
     password = secrets.token_hex(8)
-    # The path of a socket has at most 107 bytes, so it cannot be in the row's folder.
-    with tempfile.TemporaryDirectory() as sockets:
-        origin = start_wordpress(bench, pathlib.Path(sockets) / "mariadb", password)
-        cluster = start_cluster(bench, 2)
-        apply_recipe(cluster, "blog", origin)
-        set_site(cluster, "blog", 'forwarded.trust=["127.0.0.1"]')
-        nodes = cluster.nodes
-        editor = log_in(nodes[0], password)
-        require(editor.request(nodes[1], "/wp-admin/").status == 200, "the editor has no dashboard")
-        require(new_guest().request(nodes[1], "/wp-admin/").status == 302, "a guest got the dashboard")
-        requests, hits = read_pages(bench, nodes, editor)
-        check_compression(nodes[1])
-        check_purges(nodes, editor)
-        check_compression(nodes[1])
-        check_comment(nodes[0])
-        log_out(nodes[0], editor)
+    origin = start_wordpress(bench, password)
+    cluster = start_cluster(bench, 2)
+    set_preset(cluster, "blog", "wordpress", HOST, origin, 'forwarded.trust=["127.0.0.1"]',
+               'purge.from=["127.0.0.1"]')
+    nodes = cluster.nodes
+    editor = log_in(nodes[0], password)
+    require(editor.request(nodes[1], "/wp-admin/").status == 200, "the editor has no dashboard")
+    require(new_guest().request(nodes[1], "/wp-admin/").status == 302, "a guest got the dashboard")
+    requests, hits = read_pages(bench, nodes, editor)
+    check_compression(nodes[1])
+    check_purges(nodes, editor)
+    check_compression(nodes[1])
+    check_comment(nodes[0])
+    log_out(nodes[0], editor)
     shutil.rmtree(bench.folder / "wordpress")
     return f"{hits} of {requests} guests' pages were hits, and none of the editor's {requests}"
