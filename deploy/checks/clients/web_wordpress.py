@@ -111,8 +111,7 @@ def read_pages(bench, nodes, editor):
                 guests.append(shared)
     bench.cost()
     fetched = len(bench.log_lines(" GET /sample-page/")) - ROUNDS * len(nodes)
-    # The first guest's own URL, and then the key's.
-    require(fetched == 2, f"WordPress rendered one page {fetched} times for guests")
+    require(fetched == 1, f"WordPress rendered one page {fetched} times for guests")
     return len(guests), sum(response.is_hit for response in guests)
 
 
