@@ -8,7 +8,7 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomRe
 use shoal_operator::crd::site::camel_case;
 use shoal_operator::crd::{all, options, yaml};
 
-/// Client-side apply keeps the whole definition in an annotation, which has 256 KiB at most.
+/// Client-side apply keeps the whole definition as JSON in an annotation, which has 256 KiB at most.
 const DEFINITION_BYTES_MAX: usize = 96 * 1024;
 
 fn folder() -> std::path::PathBuf {
@@ -53,7 +53,8 @@ fn committed_crds_match_the_types() {
 fn every_crd_is_small_and_documented() {
     for definition in all() {
         let kind = definition.spec.names.kind.clone();
-        assert!(yaml(&definition).unwrap().len() < DEFINITION_BYTES_MAX, "{kind} is too long");
+        let bytes = serde_json::to_vec(&definition).unwrap().len();
+        assert!(bytes < DEFINITION_BYTES_MAX, "{kind} has {bytes} bytes");
         assert_eq!(definition.spec.names.categories, Some(vec!["shoal".to_owned()]), "{kind}");
         assert!(definition.spec.names.short_names.is_some_and(|names| !names.is_empty()), "{kind}");
         let version = &definition.spec.versions[0];
