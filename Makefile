@@ -152,7 +152,7 @@ lint: deps ## Check form and lints only
 	$(CARGO) fmt --all --check
 	$(CARGO) clippy $(WORKSPACE) -- -D warnings
 
-docs: deps ## Write the tables of metrics and keys, the schemas of sites and reports, and the CRDs
+docs: deps ## Write the tables of metrics and keys, the schemas of sites and reports, the CRDs and the chart's schema
 	. ci/env.sh && SHOAL_WRITE_DOCS=1 cargo test --workspace --locked --test tidy --test integration documented
 	. ci/env.sh && SHOAL_WRITE_CRDS=1 cargo test --workspace --locked --test definitions
 

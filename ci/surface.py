@@ -32,6 +32,16 @@ def properties(schema, path=""):
                 yield from properties(below, path)
 
 
+def of_values(text):
+    """The values in a chart's schema, including those of its definitions."""
+    definitions = json.loads(text).get("definitions", {})
+
+    def resolve(node):
+        return definitions[node["$ref"].rsplit("/", 1)[-1]] if "$ref" in node else node
+
+    return properties(json.loads(text, object_hook=resolve))
+
+
 def of_definition(text):
     """The fields of each version of a custom resource."""
     spec = yaml.safe_load(text)["spec"]
@@ -65,7 +75,7 @@ def main(folder):
     for name, read, before, after in [
         ("control calls", of_calls, "openapi.json", "docs/openapi.json"),
         ("chart values", lambda text: leaves(yaml.safe_load(text)), "values.yaml", f"{chart}/values.yaml"),
-        ("the values' schema", lambda text: properties(json.loads(text)), "values.schema.json", f"{chart}/values.schema.json"),
+        ("the values' schema", of_values, "values.schema.json", f"{chart}/values.schema.json"),
         *((file.stem, of_definition, f"crds/{file.name}", f"deploy/crds/{file.name}") for file in sorted((then / "crds").iterdir())),
     ]:
         known = list(read((then / before).read_text()))

@@ -36,8 +36,10 @@ finds 'helm lint: default' 's/include "shoal.account"/include "shoal.acount"/' \
     $chart/templates/operator/account.yaml
 finds 'helm template: full' 's/^registry:/regestry:/' $chart/ci/full.yaml
 finds 'kubeconform: default' 's/^  replicas:/  replica:/' $chart/templates/operator/deployment.yaml
-finds 'kubeconform: full' 's/superNodes:/superNode:/' $chart/ci/full.yaml
-finds 'kubeconform: full' 's/originSavedPercent: 5/originSavedPercent: 500/' $chart/ci/full.yaml
+finds 'helm template: full' 's/superNodes:/superNode:/' $chart/ci/full.yaml
+finds 'helm 3: full' 's/originSavedPercent: 5/originSavedPercent: 500/' $chart/ci/full.yaml
+finds 'kubeconform: full' 's/^  clusterRef:/  cluster:/' $chart/templates/cluster.yaml
+finds 'values of 0.4' 's/"host_header":/"other":/' $chart/values.schema.json
 finds 'pods: default' '/readOnlyRootFilesystem/d' $chart/templates/_helpers.tpl
 finds 'kube-score: default' '/maxUnavailable: 1/s/1/0/; /readOnlyRootFilesystem/d' \
     $chart/templates/_helpers.tpl

@@ -7,7 +7,7 @@ set -uo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 deploy=${DEPLOY:-$here}
 chart=$deploy/helm/shoal
-tools=$("$here/../operator/tests/control-plane/tools.sh") || exit
+tools=$("$here/../operator/tests/control-plane/tools.sh" helm3) || exit
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 faults=0
@@ -28,7 +28,8 @@ check() {
     fi
 }
 
-helm() { HELM_CACHE_HOME=$work/helm HELM_CONFIG_HOME=$work/helm "$tools/helm" "$@"; }
+helm() { HELM_CACHE_HOME=$work/helm HELM_CONFIG_HOME=$work/helm "$tools/${helm_program:-helm}" "$@"; }
+with_helm_3() { helm_program=helm3 "$@"; }
 
 # An installation on the oldest version, and an upgrade, with its job, on the newest.
 template() { # VALUES_FILE KUBERNETES_VERSION
@@ -79,6 +80,14 @@ refused() {
         return 1
     fi
     grep -qF -- "$words" "$work/refusal" || { cat "$work/refusal" && return 1; }
+}
+
+# A release's default values are accepted, and so are its stored sites with all their keys.
+accepts_release() { # FOLDER
+    template "$1/surface/values.yaml" v1.35.0 >/dev/null || return
+    [ -e "$1/sites.json" ] || return 0
+    jq '{cluster: {enabled: true}, sites: (.sites | map({key: .name, value: del(.name, .revision, .source)})
+        | from_entries)}' "$1/sites.json" >"$work/sites.json" && template "$work/sites.json" v1.35.0 >/dev/null
 }
 
 # The pods for which Helm waits get no sidecar that outlives them.
@@ -238,6 +247,7 @@ check "yamllint" yamllint --strict --config-file "$here/checks/yamllint.yaml" "$
 for values in "$chart"/ci/*.yaml; do
     name=$(basename "$values" .yaml)
     check "helm lint: $name" helm lint --strict --quiet "$chart" --values "$values"
+    check "helm 3: $name" with_helm_3 template "$values" v1.35.0
     for version in v1.33.0 v1.35.0; do
         check "helm template: $name, $version" template "$values" "$version"
         cp "$work/said" "$work/$name.yaml"
@@ -250,6 +260,10 @@ for values in "$chart"/ci/*.yaml; do
 done
 for values in "$chart"/ci/bad/*.yaml; do
     check "refused: $(basename "$values" .yaml)" refused "$values"
+    check "refused by Helm 3: $(basename "$values" .yaml)" with_helm_3 refused "$values"
+done
+for release in "$here"/../ci/compat/[0-9]*; do
+    check "values of $(basename "$release")" accepts_release "$release"
 done
 
 check "sidecars" ends_beside_sidecars

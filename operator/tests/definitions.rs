@@ -1,6 +1,10 @@
-//! Checks that the committed CRDs match the types, and that every CRD is complete and documented.
+//! Checks that the committed CRDs and the chart's schema match the types, and that every CRD is
+//! complete and documented.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+#[path = "definitions/chart_schema.rs"]
+mod chart_schema;
 
 use std::collections::BTreeSet;
 

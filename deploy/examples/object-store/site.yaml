@@ -1,5 +1,5 @@
 # Public objects of a bucket. The store knows its bucket by its own host name, which is what the
-# origin sees (hostHeader: origin, the default).
+# origin sees (host_header: origin, the default).
 apiVersion: shoal.dev/v1alpha1
 kind: CacheSite
 metadata:
@@ -9,7 +9,7 @@ spec:
   hosts: [models.example.com]
   origin: https://models.store.example.com
   # A store may take its time for the first byte of a large object.
-  firstByteTimeoutMs: 30000
+  first_byte_timeout_ms: 30000
 ---
 # Fetched before a hundred machines ask for it at once.
 apiVersion: shoal.dev/v1alpha1

@@ -10,7 +10,7 @@ spec:
   origin: https://docs-origin.example.com
   # A slow origin is given up after five seconds; stale copies are served where the response's
   # stale-if-error allows that.
-  firstByteTimeoutMs: 5000
+  first_byte_timeout_ms: 5000
 ---
 # After a deployment: whoever applies this again under a new name purges again.
 apiVersion: shoal.dev/v1alpha1

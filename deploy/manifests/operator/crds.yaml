@@ -4537,6 +4537,12 @@ spec:
                 - round-robin
                 type: string
               betweenBytesTimeoutMs:
+                description: See `between_bytes_timeout_ms`.
+                maximum: 600000.0
+                minimum: 1.0
+                nullable: true
+                x-kubernetes-int-or-string: true
+              between_bytes_timeout_ms:
                 description: "Longest pause within the origin's response body. Default: 30000."
                 maximum: 600000.0
                 minimum: 1.0
@@ -4546,11 +4552,21 @@ spec:
                 description: Limits for the requests of all nodes together to the origin.
                 nullable: true
                 properties:
+                  bytesPerS:
+                    description: See `bytes_per_s`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
                   bytes_per_s:
                     description: Bytes of response bodies per second, at least 64 KiB.
                     minimum: 0.0
                     nullable: true
                     x-kubernetes-int-or-string: true
+                  concurrentRequests:
+                    description: See `concurrent_requests`.
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
                   concurrent_requests:
                     description: >-
                       Requests at a time. A request counts until its body has been read; an event
@@ -4558,13 +4574,28 @@ spec:
                     minimum: 0.0
                     nullable: true
                     type: integer
+                  maxPauseS:
+                    description: See `max_pause_s`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
                   max_pause_s:
                     description: "Longest pause after a `Retry-After`, up to 600; 0 turns pauses off. Set it alone to get pauses without other limits. Default: 30."
                     minimum: 0.0
                     nullable: true
                     x-kubernetes-int-or-string: true
+                  nodeRequests:
+                    description: See `node_requests`.
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
                   node_requests:
                     description: "Requests of each node that wait for response headers. Streams and downloads do not count once they have begun. It applies to every site; further requests wait up to `first_byte_timeout_ms`. Default: 512."
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  requestsPerS:
+                    description: See `requests_per_s`.
                     minimum: 0.0
                     nullable: true
                     type: integer
@@ -4575,6 +4606,11 @@ spec:
                     minimum: 0.0
                     nullable: true
                     type: integer
+                  waitMs:
+                    description: See `wait_ms`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
                   wait_ms:
                     description: "How long a client's request waits for the budget. Default: 10000."
                     minimum: 0.0
@@ -4585,12 +4621,26 @@ spec:
                 description: Buffers for the uploads and uncached responses of slow clients.
                 nullable: true
                 properties:
+                  chunkedRequests:
+                    description: See `chunked_requests`.
+                    nullable: true
+                    type: boolean
                   chunked_requests:
                     description: >-
                       Also buffer uploads without `Content-Length`. Leave it off if clients read the
                       response while they send.
                     nullable: true
                     type: boolean
+                  requestBytes:
+                    description: See `request_bytes`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  requestPauseMs:
+                    description: See `request_pause_ms`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
                   request_bytes:
                     description: "Largest upload that is buffered, up to 1 GiB; 0 turns this off. Default: 16777216."
                     minimum: 0.0
@@ -4598,6 +4648,11 @@ spec:
                     x-kubernetes-int-or-string: true
                   request_pause_ms:
                     description: "If a client pauses for longer, its upload is streamed, since it may be waiting for the response. Default: 10000."
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  responseBytes:
+                    description: See `response_bytes`.
                     minimum: 0.0
                     nullable: true
                     x-kubernetes-int-or-string: true
@@ -4612,6 +4667,23 @@ spec:
                 nullable: true
                 type: boolean
               bypassIf:
+                description: See `bypass_if`.
+                nullable: true
+                properties:
+                  headers:
+                    description: See `bypass_if`.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
+                  query:
+                    description: See `bypass_if`.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
+                type: object
+              bypass_if:
                 description: Query parameters and headers that make a request bypass the cache.
                 nullable: true
                 properties:
@@ -4629,21 +4701,96 @@ spec:
                     type: array
                 type: object
               clientDirectives:
-                description: "Clients' `Cache-Control` directives to honour: none (`ignore`); `only-if-cached` and `max-stale` (`safe`); or also `no-cache`, `no-store`, `max-age` and `min-fresh` (`all`), which lets any client bypass the cache. Default: \"safe\"."
+                description: See `client_directives`.
                 enum:
                 - ignore
                 - safe
                 - all
                 type: string
               clientLimits:
+                description: See `client_limits`.
+                nullable: true
+                properties:
+                  burstS:
+                    description: See `client_limits`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  burst_s:
+                    description: See `client_limits`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  countOnly:
+                    description: See `client_limits`.
+                    nullable: true
+                    type: boolean
+                  count_only:
+                    description: See `client_limits`.
+                    nullable: true
+                    type: boolean
+                  exempt:
+                    description: See `client_limits`.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
+                  missesPerS:
+                    description: See `client_limits`.
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  misses_per_s:
+                    description: See `client_limits`.
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  requestsPerMin:
+                    description: See `client_limits`.
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  requestsPerS:
+                    description: See `client_limits`.
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  requests_per_min:
+                    description: See `client_limits`.
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  requests_per_s:
+                    description: See `client_limits`.
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                type: object
+              client_directives:
+                description: "Clients' `Cache-Control` directives to honour: none (`ignore`); `only-if-cached` and `max-stale` (`safe`); or also `no-cache`, `no-store`, `max-age` and `min-fresh` (`all`), which lets any client bypass the cache. Default: \"safe\"."
+                enum:
+                - ignore
+                - safe
+                - all
+                type: string
+              client_limits:
                 description: Limits for each client address at each node; requests over a limit get 429.
                 nullable: true
                 properties:
+                  burstS:
+                    description: See `burst_s`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
                   burst_s:
                     description: "How many seconds of each rate a client may use at once, up to 3600. Default: 10."
                     minimum: 0.0
                     nullable: true
                     x-kubernetes-int-or-string: true
+                  countOnly:
+                    description: See `count_only`.
+                    nullable: true
+                    type: boolean
                   count_only:
                     description: Count requests over a limit in `shoal_site_limited_total`, but serve them.
                     nullable: true
@@ -4654,8 +4801,23 @@ spec:
                       type: string
                     nullable: true
                     type: array
+                  missesPerS:
+                    description: See `misses_per_s`.
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
                   misses_per_s:
                     description: Requests per second that need the origin, without a unit.
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  requestsPerMin:
+                    description: See `requests_per_min`.
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  requestsPerS:
+                    description: See `requests_per_s`.
                     minimum: 0.0
                     nullable: true
                     type: integer
@@ -4708,8 +4870,18 @@ spec:
                     maxItems: 3
                     nullable: true
                     type: array
+                  maxBytes:
+                    description: See `max_bytes`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
                   max_bytes:
                     description: "Largest body that is compressed, up to 32 MiB. Default: 8388608."
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  minBytes:
+                    description: See `min_bytes`.
                     minimum: 0.0
                     nullable: true
                     x-kubernetes-int-or-string: true
@@ -4729,6 +4901,12 @@ spec:
                     type: array
                 type: object
               connectTimeoutMs:
+                description: See `connect_timeout_ms`.
+                maximum: 600000.0
+                minimum: 1.0
+                nullable: true
+                x-kubernetes-int-or-string: true
+              connect_timeout_ms:
                 description: "Timeout for connecting to the origin. Default: 3000."
                 maximum: 600000.0
                 minimum: 1.0
@@ -4769,6 +4947,10 @@ spec:
                 description: How the site authenticates to its origin.
                 nullable: true
                 properties:
+                  everyoneMayRead:
+                    description: See `everyone_may_read`.
+                    nullable: true
+                    type: boolean
                   everyone_may_read:
                     description: >-
                       Whether every client of this site may read the content that the credentials
@@ -4806,6 +4988,16 @@ spec:
                       name.
                     nullable: true
                     type: object
+                  registryIdentities:
+                    additionalProperties:
+                      enum:
+                      - aws
+                      - google
+                      - azure
+                      type: string
+                    description: See `registry_identities`.
+                    nullable: true
+                    type: object
                   registry_identities:
                     additionalProperties:
                       enum:
@@ -4835,6 +5027,12 @@ spec:
                     description: "The service in signatures, for `s3`. Default: \"s3\"."
                     nullable: true
                     type: string
+                  tokenHosts:
+                    description: See `token_hosts`.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
                   token_hosts:
                     description: Hosts other than the origin's that may issue a registry's tokens.
                     items:
@@ -4849,10 +5047,22 @@ spec:
               errorPages:
                 additionalProperties:
                   type: string
+                description: See `error_pages`.
+                nullable: true
+                type: object
+              error_pages:
+                additionalProperties:
+                  type: string
                 description: HTML for the errors that Shoal generates, by status, such as `502` or `5xx`.
                 nullable: true
                 type: object
               firstByteTimeoutMs:
+                description: See `first_byte_timeout_ms`.
+                maximum: 600000.0
+                minimum: 1.0
+                nullable: true
+                x-kubernetes-int-or-string: true
+              first_byte_timeout_ms:
                 description: "Timeout for the origin's response headers. Default: 60000."
                 maximum: 600000.0
                 minimum: 1.0
@@ -4871,6 +5081,12 @@ spec:
                 description: Forwarding headers for the origin; none by default.
                 nullable: true
                 properties:
+                  addressHeader:
+                    description: See `address_header`.
+                    maxLength: 64
+                    minLength: 1
+                    nullable: true
+                    type: string
                   address_header:
                     description: >-
                       The header in which trusted proxies state the client's address, such as
@@ -4888,6 +5104,10 @@ spec:
                     description: "The headers to send: `none`, `x-forwarded` or `forwarded`. Default: \"none\"."
                     nullable: true
                     type: string
+                  sharedAddress:
+                    description: See `shared_address`.
+                    nullable: true
+                    type: boolean
                   shared_address:
                     description: Whether requests with a shareable response contain the client's address too.
                     nullable: true
@@ -4905,6 +5125,11 @@ spec:
                 description: When one of several origins is marked down.
                 nullable: true
                 properties:
+                  everyMs:
+                    description: See `every_ms`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
                   every_ms:
                     description: "Interval of active checks. Default: 5000."
                     minimum: 0.0
@@ -4921,6 +5146,11 @@ spec:
                       origin down; any other status marks it up.
                     nullable: true
                     type: string
+                  retryMs:
+                    description: See `retry_ms`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
                   retry_ms:
                     description: "How long an origin stays marked down. Default: 10000."
                     minimum: 0.0
@@ -4928,6 +5158,12 @@ spec:
                     x-kubernetes-int-or-string: true
                 type: object
               hostHeader:
+                description: See `host_header`.
+                enum:
+                - origin
+                - client
+                type: string
+              host_header:
                 description: "The `Host` sent to the origin: its own (`origin`) or the client's (`client`). Default: \"origin\"."
                 enum:
                 - origin
@@ -5019,11 +5255,21 @@ spec:
                 nullable: true
                 type: array
               maxObjectBytes:
-                description: "Largest body that is cached. Default: 68719476736."
+                description: See `max_object_bytes`.
                 minimum: 1.0
                 nullable: true
                 x-kubernetes-int-or-string: true
               maxUploadBytes:
+                description: See `max_upload_bytes`.
+                minimum: 0.0
+                nullable: true
+                x-kubernetes-int-or-string: true
+              max_object_bytes:
+                description: "Largest body that is cached. Default: 68719476736."
+                minimum: 1.0
+                nullable: true
+                x-kubernetes-int-or-string: true
+              max_upload_bytes:
                 description: "Largest request body; larger ones get 413. 0 is no limit. Default: 0."
                 minimum: 0.0
                 nullable: true
@@ -5038,10 +5284,28 @@ spec:
                 nullable: true
                 type: array
               modelHub:
+                description: See `model_hub`.
+                nullable: true
+                type: boolean
+              model_hub:
                 description: Adapt to the API of Hugging Face.
                 nullable: true
                 type: boolean
               moreOrigins:
+                description: See `more_origins`.
+                items:
+                  maxLength: 512
+                  minLength: 1
+                  type: string
+                maxItems: 7
+                nullable: true
+                type: array
+                x-kubernetes-validations:
+                - message: >-
+                    more_origins are http:// or https:// with host and port, without user, path and
+                    query
+                  rule: self.all(o, o.matches('^https?://[^/?#@]+/?$'))
+              more_origins:
                 description: Up to 7 further origins with the same content.
                 items:
                   maxLength: 512
@@ -5052,7 +5316,7 @@ spec:
                 type: array
                 x-kubernetes-validations:
                 - message: >-
-                    moreOrigins are http:// or https:// with host and port, without user, path and
+                    more_origins are http:// or https:// with host and port, without user, path and
                     query
                   rule: self.all(o, o.matches('^https?://[^/?#@]+/?$'))
               origin:
@@ -5069,16 +5333,57 @@ spec:
                     as in https://origin.example.com
                   rule: self.matches('^https?://[^/?#@]+/?$')
               originHost:
-                description: A fixed `Host` for the origin, instead of its own.
+                description: See `origin_host`.
                 nullable: true
                 type: string
               originPath:
+                description: See `origin_path`.
+                nullable: true
+                type: string
+              originTls:
+                description: See `origin_tls`.
+                nullable: true
+                properties:
+                  ca:
+                    description: See `origin_tls`.
+                    nullable: true
+                    type: string
+                  clientCert:
+                    description: See `origin_tls`.
+                    nullable: true
+                    type: string
+                  clientKey:
+                    description: See `origin_tls`.
+                    nullable: true
+                    type: string
+                  client_cert:
+                    description: See `origin_tls`.
+                    nullable: true
+                    type: string
+                  client_key:
+                    description: See `origin_tls`.
+                    nullable: true
+                    type: string
+                  serverName:
+                    description: See `origin_tls`.
+                    nullable: true
+                    type: string
+                  server_name:
+                    description: See `origin_tls`.
+                    nullable: true
+                    type: string
+                type: object
+              origin_host:
+                description: A fixed `Host` for the origin, instead of its own.
+                nullable: true
+                type: string
+              origin_path:
                 description: >-
                   A path that is put before the path of every request to the origin, such as
                   `/bucket/www`.
                 nullable: true
                 type: string
-              originTls:
+              origin_tls:
                 description: >-
                   CA, server name and client certificate for the origin. The files are in
                   `node.secrets_dir`.
@@ -5088,12 +5393,24 @@ spec:
                     description: "PEM file with more CAs, trusted for all hosts of this site: origins, registries, redirects, links and token servers."
                     nullable: true
                     type: string
+                  clientCert:
+                    description: See `client_cert`.
+                    nullable: true
+                    type: string
+                  clientKey:
+                    description: See `client_key`.
+                    nullable: true
+                    type: string
                   client_cert:
                     description: PEM file with the certificate chain that nodes present.
                     nullable: true
                     type: string
                   client_key:
                     description: PEM file with the private key; `client_cert` by default.
+                    nullable: true
+                    type: string
+                  serverName:
+                    description: See `server_name`.
                     nullable: true
                     type: string
                   server_name:
@@ -5124,6 +5441,11 @@ spec:
                       description: Replaces the site's `balance`.
                       nullable: true
                       type: string
+                    betweenBytesTimeoutMs:
+                      description: See `between_bytes_timeout_ms`.
+                      minimum: 0.0
+                      nullable: true
+                      x-kubernetes-int-or-string: true
                     between_bytes_timeout_ms:
                       description: Replaces the site's `between_bytes_timeout_ms`.
                       minimum: 0.0
@@ -5135,11 +5457,21 @@ spec:
                         limits.
                       nullable: true
                       properties:
+                        bytesPerS:
+                          description: See `bytes_per_s`.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
                         bytes_per_s:
                           description: Bytes of response bodies per second, at least 64 KiB.
                           minimum: 0.0
                           nullable: true
                           x-kubernetes-int-or-string: true
+                        concurrentRequests:
+                          description: See `concurrent_requests`.
+                          minimum: 0.0
+                          nullable: true
+                          type: integer
                         concurrent_requests:
                           description: >-
                             Requests at a time. A request counts until its body has been read; an event
@@ -5147,13 +5479,28 @@ spec:
                           minimum: 0.0
                           nullable: true
                           type: integer
+                        maxPauseS:
+                          description: See `max_pause_s`.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
                         max_pause_s:
                           description: "Longest pause after a `Retry-After`, up to 600; 0 turns pauses off. Set it alone to get pauses without other limits. Default: 30."
                           minimum: 0.0
                           nullable: true
                           x-kubernetes-int-or-string: true
+                        nodeRequests:
+                          description: See `node_requests`.
+                          minimum: 0.0
+                          nullable: true
+                          type: integer
                         node_requests:
                           description: "Requests of each node that wait for response headers. Streams and downloads do not count once they have begun. It applies to every site; further requests wait up to `first_byte_timeout_ms`. Default: 512."
+                          minimum: 0.0
+                          nullable: true
+                          type: integer
+                        requestsPerS:
+                          description: See `requests_per_s`.
                           minimum: 0.0
                           nullable: true
                           type: integer
@@ -5164,6 +5511,11 @@ spec:
                           minimum: 0.0
                           nullable: true
                           type: integer
+                        waitMs:
+                          description: See `wait_ms`.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
                         wait_ms:
                           description: "How long a client's request waits for the budget. Default: 10000."
                           minimum: 0.0
@@ -5174,12 +5526,26 @@ spec:
                       description: Replaces the site's `buffer`.
                       nullable: true
                       properties:
+                        chunkedRequests:
+                          description: See `chunked_requests`.
+                          nullable: true
+                          type: boolean
                         chunked_requests:
                           description: >-
                             Also buffer uploads without `Content-Length`. Leave it off if clients read the
                             response while they send.
                           nullable: true
                           type: boolean
+                        requestBytes:
+                          description: See `request_bytes`.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
+                        requestPauseMs:
+                          description: See `request_pause_ms`.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
                         request_bytes:
                           description: "Largest upload that is buffered, up to 1 GiB; 0 turns this off. Default: 16777216."
                           minimum: 0.0
@@ -5187,6 +5553,11 @@ spec:
                           x-kubernetes-int-or-string: true
                         request_pause_ms:
                           description: "If a client pauses for longer, its upload is streamed, since it may be waiting for the response. Default: 10000."
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
+                        responseBytes:
+                          description: See `response_bytes`.
                           minimum: 0.0
                           nullable: true
                           x-kubernetes-int-or-string: true
@@ -5200,6 +5571,23 @@ spec:
                       description: Replaces the site's `bypass`.
                       nullable: true
                       type: boolean
+                    bypassIf:
+                      description: See `bypass_if`.
+                      nullable: true
+                      properties:
+                        headers:
+                          description: See `bypass_if`.
+                          items:
+                            type: string
+                          nullable: true
+                          type: array
+                        query:
+                          description: See `bypass_if`.
+                          items:
+                            type: string
+                          nullable: true
+                          type: array
+                      type: object
                     bypass_if:
                       description: Adds to the site's `bypass_if`.
                       nullable: true
@@ -5217,6 +5605,74 @@ spec:
                           nullable: true
                           type: array
                       type: object
+                    clientDirectives:
+                      allOf:
+                      - enum:
+                        - ignore
+                        - safe
+                        - all
+                      description: See `client_directives`.
+                      nullable: true
+                      type: string
+                    clientLimits:
+                      description: See `client_limits`.
+                      nullable: true
+                      properties:
+                        burstS:
+                          description: See `client_limits`.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
+                        burst_s:
+                          description: See `client_limits`.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
+                        countOnly:
+                          description: See `client_limits`.
+                          nullable: true
+                          type: boolean
+                        count_only:
+                          description: See `client_limits`.
+                          nullable: true
+                          type: boolean
+                        exempt:
+                          description: See `client_limits`.
+                          items:
+                            type: string
+                          nullable: true
+                          type: array
+                        missesPerS:
+                          description: See `client_limits`.
+                          minimum: 0.0
+                          nullable: true
+                          type: integer
+                        misses_per_s:
+                          description: See `client_limits`.
+                          minimum: 0.0
+                          nullable: true
+                          type: integer
+                        requestsPerMin:
+                          description: See `client_limits`.
+                          minimum: 0.0
+                          nullable: true
+                          type: integer
+                        requestsPerS:
+                          description: See `client_limits`.
+                          minimum: 0.0
+                          nullable: true
+                          type: integer
+                        requests_per_min:
+                          description: See `client_limits`.
+                          minimum: 0.0
+                          nullable: true
+                          type: integer
+                        requests_per_s:
+                          description: See `client_limits`.
+                          minimum: 0.0
+                          nullable: true
+                          type: integer
+                      type: object
                     client_directives:
                       allOf:
                       - enum:
@@ -5230,11 +5686,20 @@ spec:
                       description: Limits of its own, with the site's rates where it sets none; `{}` for no limits.
                       nullable: true
                       properties:
+                        burstS:
+                          description: See `burst_s`.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
                         burst_s:
                           description: "How many seconds of each rate a client may use at once, up to 3600. Default: 10."
                           minimum: 0.0
                           nullable: true
                           x-kubernetes-int-or-string: true
+                        countOnly:
+                          description: See `count_only`.
+                          nullable: true
+                          type: boolean
                         count_only:
                           description: Count requests over a limit in `shoal_site_limited_total`, but serve them.
                           nullable: true
@@ -5245,8 +5710,23 @@ spec:
                             type: string
                           nullable: true
                           type: array
+                        missesPerS:
+                          description: See `misses_per_s`.
+                          minimum: 0.0
+                          nullable: true
+                          type: integer
                         misses_per_s:
                           description: Requests per second that need the origin, without a unit.
+                          minimum: 0.0
+                          nullable: true
+                          type: integer
+                        requestsPerMin:
+                          description: See `requests_per_min`.
+                          minimum: 0.0
+                          nullable: true
+                          type: integer
+                        requestsPerS:
+                          description: See `requests_per_s`.
                           minimum: 0.0
                           nullable: true
                           type: integer
@@ -5280,8 +5760,18 @@ spec:
                           maxItems: 3
                           nullable: true
                           type: array
+                        maxBytes:
+                          description: See `max_bytes`.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
                         max_bytes:
                           description: "Largest body that is compressed, up to 32 MiB. Default: 8388608."
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
+                        minBytes:
+                          description: See `min_bytes`.
                           minimum: 0.0
                           nullable: true
                           x-kubernetes-int-or-string: true
@@ -5300,6 +5790,11 @@ spec:
                           nullable: true
                           type: array
                       type: object
+                    connectTimeoutMs:
+                      description: See `connect_timeout_ms`.
+                      minimum: 0.0
+                      nullable: true
+                      x-kubernetes-int-or-string: true
                     connect_timeout_ms:
                       description: Replaces the site's `connect_timeout_ms`.
                       minimum: 0.0
@@ -5344,6 +5839,12 @@ spec:
                         (`false`).
                       nullable: true
                       type: boolean
+                    errorPages:
+                      additionalProperties:
+                        type: string
+                      description: See `error_pages`.
+                      nullable: true
+                      type: object
                     error_pages:
                       additionalProperties:
                         type: string
@@ -5358,6 +5859,11 @@ spec:
                         type: string
                       nullable: true
                       type: array
+                    firstByteTimeoutMs:
+                      description: See `first_byte_timeout_ms`.
+                      minimum: 0.0
+                      nullable: true
+                      x-kubernetes-int-or-string: true
                     first_byte_timeout_ms:
                       description: Replaces the site's `first_byte_timeout_ms`.
                       minimum: 0.0
@@ -5371,6 +5877,14 @@ spec:
                       type: array
                     glob:
                       description: Applies to paths that match this pattern, in which `*` matches any text.
+                      nullable: true
+                      type: string
+                    hostHeader:
+                      allOf:
+                      - enum:
+                        - origin
+                        - client
+                      description: See `host_header`.
                       nullable: true
                       type: string
                     host_header:
@@ -5427,6 +5941,16 @@ spec:
                           nullable: true
                           type: boolean
                       type: object
+                    maxObjectBytes:
+                      description: See `max_object_bytes`.
+                      minimum: 0.0
+                      nullable: true
+                      x-kubernetes-int-or-string: true
+                    maxUploadBytes:
+                      description: See `max_upload_bytes`.
+                      minimum: 0.0
+                      nullable: true
+                      x-kubernetes-int-or-string: true
                     max_object_bytes:
                       description: Replaces the site's `max_object_bytes`.
                       minimum: 0.0
@@ -5447,6 +5971,12 @@ spec:
                         type: string
                       nullable: true
                       type: array
+                    moreOrigins:
+                      description: See `more_origins`.
+                      items:
+                        type: string
+                      nullable: true
+                      type: array
                     more_origins:
                       description: Replaces the site's `more_origins`.
                       items:
@@ -5457,6 +5987,14 @@ spec:
                       description: >-
                         Another origin, which gets none of the site's credentials and
                         `request_headers.set`.
+                      nullable: true
+                      type: string
+                    originHost:
+                      description: See `origin_host`.
+                      nullable: true
+                      type: string
+                    originPath:
+                      description: See `origin_path`.
                       nullable: true
                       type: string
                     origin_host:
@@ -5480,6 +6018,23 @@ spec:
                       description: Applies to paths with this prefix.
                       nullable: true
                       type: string
+                    requestHeaders:
+                      description: See `request_headers`.
+                      nullable: true
+                      properties:
+                        remove:
+                          description: See `request_headers`.
+                          items:
+                            type: string
+                          nullable: true
+                          type: array
+                        set:
+                          additionalProperties:
+                            type: string
+                          description: See `request_headers`.
+                          nullable: true
+                          type: object
+                      type: object
                     request_headers:
                       description: Applied after the site's `request_headers`.
                       nullable: true
@@ -5494,6 +6049,23 @@ spec:
                           additionalProperties:
                             type: string
                           description: Headers to set, replacing existing ones.
+                          nullable: true
+                          type: object
+                      type: object
+                    responseHeaders:
+                      description: See `response_headers`.
+                      nullable: true
+                      properties:
+                        remove:
+                          description: See `response_headers`.
+                          items:
+                            type: string
+                          nullable: true
+                          type: array
+                        set:
+                          additionalProperties:
+                            type: string
+                          description: See `response_headers`.
                           nullable: true
                           type: object
                       type: object
@@ -5514,14 +6086,31 @@ spec:
                           nullable: true
                           type: object
                       type: object
+                    rewriteRedirects:
+                      description: See `rewrite_redirects`.
+                      nullable: true
+                      type: boolean
                     rewrite_redirects:
                       description: Replaces the site's `rewrite_redirects`.
+                      nullable: true
+                      type: boolean
+                    serveWhenCutOff:
+                      description: See `serve_when_cut_off`.
                       nullable: true
                       type: boolean
                     serve_when_cut_off:
                       description: Replaces the site's `serve_when_cut_off`.
                       nullable: true
                       type: boolean
+                    setCookie:
+                      allOf:
+                      - enum:
+                        - pass
+                        - strip
+                        - store
+                      description: See `set_cookie`.
+                      nullable: true
+                      type: string
                     set_cookie:
                       allOf:
                       - enum:
@@ -5531,6 +6120,10 @@ spec:
                       description: Replaces the site's `set_cookie`.
                       nullable: true
                       type: string
+                    stripPrefix:
+                      description: See `strip_prefix`.
+                      nullable: true
+                      type: boolean
                     strip_prefix:
                       description: Remove `prefix`, except its final `/`, from the path that the origin gets.
                       nullable: true
@@ -5545,8 +6138,18 @@ spec:
                       description: Replaces the site's `ttl`.
                       nullable: true
                       properties:
+                        defaultS:
+                          description: See `default_s`.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
                         default_s:
                           description: Lifetime if the origin states none.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
+                        forcedS:
+                          description: See `forced_s`.
                           minimum: 0.0
                           nullable: true
                           x-kubernetes-int-or-string: true
@@ -5555,8 +6158,18 @@ spec:
                           minimum: 0.0
                           nullable: true
                           x-kubernetes-int-or-string: true
+                        maxS:
+                          description: See `max_s`.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
                         max_s:
                           description: Longest lifetime that the origin can state, except with `immutable`.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
+                        minS:
+                          description: See `min_s`.
                           minimum: 0.0
                           nullable: true
                           x-kubernetes-int-or-string: true
@@ -5567,6 +6180,13 @@ spec:
                           minimum: 0.0
                           nullable: true
                           x-kubernetes-int-or-string: true
+                        negativeS:
+                          additionalProperties:
+                            minimum: 0.0
+                            x-kubernetes-int-or-string: true
+                          description: See `negative_s`.
+                          nullable: true
+                          type: object
                         negative_s:
                           additionalProperties:
                             minimum: 0.0
@@ -5574,6 +6194,25 @@ spec:
                           description: Lifetimes by status, such as `404` or `5xx`, if the origin states none.
                           nullable: true
                           type: object
+                        staleAfterMs:
+                          description: See `stale_after_ms`.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
+                        staleDespiteSMaxage:
+                          description: See `stale_despite_s_maxage`.
+                          nullable: true
+                          type: boolean
+                        staleIfErrorS:
+                          description: See `stale_if_error_s`.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
+                        staleWhileRevalidateS:
+                          description: See `stale_while_revalidate_s`.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
                         stale_after_ms:
                           description: >-
                             How long a request waits for the origin before it gets the copy that
@@ -5596,6 +6235,14 @@ spec:
                           nullable: true
                           x-kubernetes-int-or-string: true
                       type: object
+                    unclearAge:
+                      allOf:
+                      - enum:
+                        - ignore
+                        - stale
+                      description: See `unclear_age`.
+                      nullable: true
+                      type: string
                     unclear_age:
                       allOf:
                       - enum:
@@ -5608,6 +6255,11 @@ spec:
                       description: Replaces the site's `upgrade`.
                       nullable: true
                       properties:
+                        idleMs:
+                          description: See `idle_ms`.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
                         idle_ms:
                           description: "Longest time without a byte in either direction, in milliseconds. Default: 300000."
                           minimum: 0.0
@@ -5649,6 +6301,12 @@ spec:
                       type: string
                     nullable: true
                     type: array
+                  passTagsTo:
+                    description: See `pass_tags_to`.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
                   pass_tags_to:
                     description: Address ranges of child caches, which receive the headers with tags.
                     items:
@@ -5661,6 +6319,10 @@ spec:
                     type: boolean
                 type: object
               recordNames:
+                description: See `record_names`.
+                nullable: true
+                type: boolean
+              record_names:
                 description: >-
                   Keep the names of requested images, models and URLs in the nodes' memory, for
                   `shoal ls`.
@@ -5676,6 +6338,23 @@ spec:
                 nullable: true
                 type: array
               requestHeaders:
+                description: See `request_headers`.
+                nullable: true
+                properties:
+                  remove:
+                    description: See `request_headers`.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
+                  set:
+                    additionalProperties:
+                      type: string
+                    description: See `request_headers`.
+                    nullable: true
+                    type: object
+                type: object
+              request_headers:
                 description: >-
                   Headers to `set` and `remove` in requests to the origin, except framing,
                   hop-by-hop, `Range` and conditional headers.
@@ -5695,6 +6374,23 @@ spec:
                     type: object
                 type: object
               responseHeaders:
+                description: See `response_headers`.
+                nullable: true
+                properties:
+                  remove:
+                    description: See `response_headers`.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
+                  set:
+                    additionalProperties:
+                      type: string
+                    description: See `response_headers`.
+                    nullable: true
+                    type: object
+                type: object
+              response_headers:
                 description: >-
                   Headers to `set` and `remove` in responses to clients, with the same exceptions
                   as in requests. Errors get no lifetime from them.
@@ -5714,6 +6410,10 @@ spec:
                     type: object
                 type: object
               rewriteRedirects:
+                description: See `rewrite_redirects`.
+                nullable: true
+                type: boolean
+              rewrite_redirects:
                 description: "Rewrite redirects to the origin so that they point to the cache. Default: true."
                 nullable: true
                 type: boolean
@@ -5723,6 +6423,18 @@ spec:
                   "origin"`.
                 nullable: true
                 properties:
+                  credentialHeaders:
+                    description: See `credential_headers`.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
+                  credentialParameters:
+                    description: See `credential_parameters`.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
                   credential_headers:
                     description: Usually harmless request headers by which this origin identifies clients.
                     items:
@@ -5731,6 +6443,18 @@ spec:
                     type: array
                   credential_parameters:
                     description: Query parameters that are signatures or tokens, besides the known ones.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
+                  harmlessHeaders:
+                    description: See `harmless_headers`.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
+                  harmlessParameters:
+                    description: See `harmless_parameters`.
                     items:
                       type: string
                     nullable: true
@@ -5747,6 +6471,11 @@ spec:
                       type: string
                     nullable: true
                     type: array
+                  rememberS:
+                    description: See `remember_s`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
                   remember_s:
                     description: "How long a permission is remembered, in seconds. Default: 300."
                     minimum: 0.0
@@ -5763,12 +6492,23 @@ spec:
                     type: string
                 type: object
               serveWhenCutOff:
+                description: See `serve_when_cut_off`.
+                nullable: true
+                type: boolean
+              serve_when_cut_off:
                 description: >-
                   Serve fresh responses without revalidation even on a node that is cut off, and
                   may have missed a purge.
                 nullable: true
                 type: boolean
               setCookie:
+                description: See `set_cookie`.
+                enum:
+                - pass
+                - strip
+                - store
+                type: string
+              set_cookie:
                 description: "Responses with `Set-Cookie` are not shared (`pass`), shared without the cookies (`strip`), or shared with them (`store`). Default: \"pass\"."
                 enum:
                 - pass
@@ -5776,6 +6516,29 @@ spec:
                 - store
                 type: string
               signedUrls:
+                description: See `signed_urls`.
+                nullable: true
+                properties:
+                  keys:
+                    description: See `signed_urls`.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
+                  unsignedPrefixes:
+                    description: See `signed_urls`.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
+                  unsigned_prefixes:
+                    description: See `signed_urls`.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
+                type: object
+              signed_urls:
                 description: Serve only requests with a valid signature; others get 403.
                 nullable: true
                 properties:
@@ -5783,6 +6546,12 @@ spec:
                     description: >-
                       Up to 8 files in `node.secrets_dir`, each with a key in base64url. A
                       signature's `KeyName` selects the file.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
+                  unsignedPrefixes:
+                    description: See `unsigned_prefixes`.
                     items:
                       type: string
                     nullable: true
@@ -5816,8 +6585,18 @@ spec:
                 description: How long responses are fresh, and may be served stale.
                 nullable: true
                 properties:
+                  defaultS:
+                    description: See `default_s`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
                   default_s:
                     description: Lifetime if the origin states none.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  forcedS:
+                    description: See `forced_s`.
                     minimum: 0.0
                     nullable: true
                     x-kubernetes-int-or-string: true
@@ -5826,8 +6605,18 @@ spec:
                     minimum: 0.0
                     nullable: true
                     x-kubernetes-int-or-string: true
+                  maxS:
+                    description: See `max_s`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
                   max_s:
                     description: Longest lifetime that the origin can state, except with `immutable`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  minS:
+                    description: See `min_s`.
                     minimum: 0.0
                     nullable: true
                     x-kubernetes-int-or-string: true
@@ -5838,6 +6627,13 @@ spec:
                     minimum: 0.0
                     nullable: true
                     x-kubernetes-int-or-string: true
+                  negativeS:
+                    additionalProperties:
+                      minimum: 0.0
+                      x-kubernetes-int-or-string: true
+                    description: See `negative_s`.
+                    nullable: true
+                    type: object
                   negative_s:
                     additionalProperties:
                       minimum: 0.0
@@ -5845,6 +6641,25 @@ spec:
                     description: Lifetimes by status, such as `404` or `5xx`, if the origin states none.
                     nullable: true
                     type: object
+                  staleAfterMs:
+                    description: See `stale_after_ms`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  staleDespiteSMaxage:
+                    description: See `stale_despite_s_maxage`.
+                    nullable: true
+                    type: boolean
+                  staleIfErrorS:
+                    description: See `stale_if_error_s`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  staleWhileRevalidateS:
+                    description: See `stale_while_revalidate_s`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
                   stale_after_ms:
                     description: >-
                       How long a request waits for the origin before it gets the copy that
@@ -5868,6 +6683,12 @@ spec:
                     x-kubernetes-int-or-string: true
                 type: object
               unclearAge:
+                description: See `unclear_age`.
+                enum:
+                - ignore
+                - stale
+                type: string
+              unclear_age:
                 description: "For an `Age` that is not a single number: use the first value of a list and ignore invalid ones (`ignore`), or treat the response as `stale`. Default: \"ignore\"."
                 enum:
                 - ignore
@@ -5877,6 +6698,11 @@ spec:
                 description: Protocols that connections may switch to, such as WebSocket.
                 nullable: true
                 properties:
+                  idleMs:
+                    description: See `idle_ms`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
                   idle_ms:
                     description: "Longest time without a byte in either direction, in milliseconds. Default: 300000."
                     minimum: 0.0

@@ -1,6 +1,7 @@
 //! CacheSite: an origin with its host names and cache policy.
 //!
-//! The spec names only the fields that the operator reads. Its schema has all settings of a site.
+//! The spec names only the fields that the operator reads. Its schema has all settings of a site,
+//! each under the key that nodes read and in camel case.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::CustomResource;
@@ -52,9 +53,6 @@ pub struct CacheSiteSpec {
     /// The site's `origin`; `None` if the preset fills it in.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub origin: Option<String>,
-    /// The site's `more_origins`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub more_origins: Option<Vec<String>>,
     /// All other fields, as written. They are not parsed, because that would add defaults, which
     /// override a preset.
     #[serde(flatten)]
@@ -65,25 +63,57 @@ impl CacheSiteSpec {
     /// The settings under the keys that nodes read. Null fields count as unset. Fields of a newer CRD
     /// are left out, because this operator cannot know whether they use secrets.
     pub fn site_keys(&self) -> Map<String, Value> {
-        let spec = json!(self);
+        let mut spec = json!(self);
+        respell(&mut spec, site_schema(), "spec");
         let keys = properties(site_schema()).filter_map(|(key, _)| {
-            let value = spec.get(camel_case(key)).filter(|value| !value.is_null())?;
+            let value = spec.get(key).filter(|value| !value.is_null())?;
             Some((key.to_owned(), value.clone()))
         });
         keys.collect()
     }
 
-    /// The fields that are set and name files in the nodes' secrets directory.
+    /// Describes the settings whose two spellings have different values, with the remedy.
+    pub fn find_contradictions(&self) -> Vec<String> {
+        respell(&mut json!(self), site_schema(), "spec")
+    }
+
+    /// The settings that are set and name files in the nodes' secrets directory.
     pub fn fields_with_secrets(&self) -> Vec<String> {
         let keys = self.site_keys();
         properties(site_schema())
             .filter(|(key, schema)| schema[USES_SECRETS] == true && keys.contains_key(*key))
-            .map(|(key, _)| camel_case(key))
+            .map(|(key, _)| key.to_owned())
             .collect()
     }
 }
 
-/// The field of CacheSite for a top-level key of a site.
+/// Renames the camel-case keys in the setting at `path` to those of its `schema`, and returns the
+/// contradictions. Keys that users choose, such as the names of headers, stay as they are.
+fn respell(value: &mut Value, schema: &Value, path: &str) -> Vec<String> {
+    let mut contradictions = Vec::new();
+    for (index, item) in value.as_array_mut().into_iter().flatten().enumerate() {
+        contradictions.extend(respell(item, &schema["items"], &format!("{path}[{index}]")));
+    }
+    let Some(table) = value.as_object_mut() else { return contradictions };
+    for (key, schema) in properties(schema) {
+        let camel = camel_case(key);
+        let written = [key, camel.as_str()].into_iter().filter_map(|name| table.remove(name));
+        let mut values: Vec<Value> = written.collect();
+        for value in &mut values {
+            contradictions.extend(respell(value, schema, &format!("{path}.{key}")));
+        }
+        values.sort_by_key(Value::is_null);
+        if matches!(&values[..], [one, other] if one != other && !other.is_null()) {
+            contradictions.push(format!(
+                "{path}.{key} and {path}.{camel} are one setting with different values: remove one"
+            ));
+        }
+        table.extend(values.into_iter().next().map(|value| (key.to_owned(), value)));
+    }
+    contradictions
+}
+
+/// The second spelling of a site's key.
 pub fn camel_case(key: &str) -> String {
     let mut words = key.split('_');
     let mut field = words.next().unwrap_or_default().to_owned();
@@ -130,14 +160,44 @@ mod tests {
 
     #[test]
     fn unknown_fields_do_not_reach_the_nodes() {
-        let spec = spec(json!({ "newerField": 1, "origin_tls": { "client_cert": "a" } }));
+        let spec = spec(json!({ "newerField": 1, "newer_table": { "client_cert": "a" } }));
         assert_eq!(spec.site_keys(), Map::new());
+    }
+
+    #[test]
+    fn both_spellings_reach_the_nodes_as_one() {
+        let headers = json!({ "set": { "hostHeader": "a" } });
+        let wanted = json!({
+            "host_header": "client", "ttl": { "default_s": 5, "max_s": null },
+            "path": [{ "host_header": "origin", "request_headers": headers }],
+        });
+        let camel = json!({
+            "hostHeader": "client", "ttl": { "defaultS": 5, "maxS": null },
+            "path": [{ "hostHeader": "origin", "requestHeaders": headers }],
+        });
+        for written in [wanted.clone(), camel] {
+            assert_eq!(json!(spec(written).site_keys()), wanted);
+        }
+    }
+
+    #[test]
+    fn two_spellings_must_agree_unless_one_is_null() {
+        let agreeing = spec(json!({
+            "host_header": null, "hostHeader": "client",
+            "origin_tls": { "server_name": "a" }, "originTls": { "serverName": "a" },
+        }));
+        assert_eq!(agreeing.find_contradictions(), Vec::<String>::new());
+        assert_eq!(agreeing.site_keys()["host_header"], "client");
+        let differing = spec(json!({ "path": [{}, { "ttl": { "max_s": 1, "maxS": 2 } }] }));
+        let found = differing.find_contradictions().concat();
+        assert!(found.starts_with("spec.path[1].ttl.max_s and spec.path[1].ttl.maxS "), "{found}");
     }
 
     #[test]
     fn fields_with_secrets_are_found() {
         let both = spec(json!({ "credentials": {}, "originTls": { "ca": "a" }, "ttl": {} }));
-        assert_eq!(both.fields_with_secrets(), ["credentials", "originTls"]);
+        assert_eq!(both.fields_with_secrets(), ["credentials", "origin_tls"]);
+        assert_eq!(spec(json!({ "signed_urls": {} })).fields_with_secrets(), ["signed_urls"]);
         assert!(spec(json!({ "credentials": null })).fields_with_secrets().is_empty());
     }
 }

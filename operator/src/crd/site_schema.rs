@@ -33,13 +33,13 @@ impl JsonSchema for CacheSiteSpec {
 
     fn json_schema(generator: &mut SchemaGenerator) -> Schema {
         let keys = properties(site_schema()).filter(|(key, _)| *key != "name");
-        let mut fields: Value =
-            keys.map(|(key, schema)| (camel_case(key), convert_field(schema))).collect();
+        let mut fields: Value = keys.map(|(key, schema)| (key, convert_field(schema))).collect();
         for (field, keywords) in admission_checks() {
             for (keyword, value) in keywords.as_object().into_iter().flatten() {
                 fields[field][keyword] = value.clone();
             }
         }
+        add_camel_case(&mut fields);
         fields["clusterRef"] = generator.subschema_for::<SiteClusterRef>().to_value();
         fields["clusterRef"]["description"] = "The cluster. It cannot change.".into();
         json_schema!({
@@ -86,11 +86,38 @@ fn admission_checks() -> [(&'static str, Value); 4] {
         "items": text(512),
         "x-kubernetes-validations": [{
             "rule": "self.all(o, o.matches('^https?://[^/?#@]+/?$'))",
-            "message": "moreOrigins are http:// or https:// with host and port, without user, \
+            "message": "more_origins are http:// or https:// with host and port, without user, \
                 path and query",
         }],
     });
-    [("preset", text(64)), ("hosts", hosts), ("origin", origin), ("moreOrigins", more_origins)]
+    [("preset", text(64)), ("hosts", hosts), ("origin", origin), ("more_origins", more_origins)]
+}
+
+/// Adds the second spelling of each of these `fields`, and of the fields inside them.
+fn add_camel_case(fields: &mut Value) {
+    let Some(fields) = fields.as_object_mut() else { return };
+    let mut added = Map::new();
+    for (key, field) in fields.iter_mut() {
+        find_fields(field).into_iter().for_each(add_camel_case);
+        if key.contains('_') {
+            let mut copy = field.clone();
+            replace_descriptions(&mut copy, &format!("See `{key}`."));
+            added.insert(camel_case(key), copy);
+        }
+    }
+    fields.extend(added);
+}
+
+/// The fields of a table, or of the tables in a list.
+fn find_fields(schema: &mut Value) -> Option<&mut Value> {
+    let is_list = schema.get("items").is_some();
+    schema.pointer_mut(if is_list { "/items/properties" } else { "/properties" })
+}
+
+fn replace_descriptions(field: &mut Value, text: &str) {
+    field["description"] = text.into();
+    let inner = find_fields(field).and_then(Value::as_object_mut);
+    inner.into_iter().flat_map(Map::values_mut).for_each(|it| replace_descriptions(it, text));
 }
 
 /// Converts the schema of a setting that has a name.
@@ -201,18 +228,21 @@ mod tests {
     }
 
     #[test]
-    fn schema_has_exactly_the_keys_that_nodes_read() {
+    fn schema_has_exactly_the_keys_that_nodes_read_in_both_spellings() {
         for (path, schema) in all_schemas() {
             let fields: BTreeSet<_> = properties(&schema).map(|(key, _)| key.to_owned()).collect();
             let unknown = json!({ "?": 0 });
-            if path.is_empty() {
-                let error = serde_json::from_value::<SiteConfig>(unknown).unwrap_err();
-                let keys = expected_names(&error.to_string());
-                let keys = keys.iter().filter(|key| *key != "name").map(|key| camel_case(key));
-                assert_eq!(fields, keys.collect::<BTreeSet<_>>());
+            let error = if path.is_empty() {
+                serde_json::from_value::<SiteConfig>(unknown).unwrap_err().to_string()
             } else if schema["type"] == "object" && schema["additionalProperties"].is_null() {
-                assert_eq!(fields, expected_names(&read(&path, unknown).unwrap_err()), "{path:?}");
-            }
+                read(&path, unknown).unwrap_err()
+            } else {
+                continue;
+            };
+            let keys = expected_names(&error).into_iter();
+            let keys = keys.filter(|key| !path.is_empty() || key != "name");
+            let spellings: BTreeSet<_> = keys.flat_map(|key| [camel_case(&key), key]).collect();
+            assert_eq!(fields, spellings, "{path:?}");
         }
     }
 

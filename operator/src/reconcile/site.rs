@@ -94,6 +94,9 @@ async fn apply_site(context: &Context, site: &CacheSite) -> Result<Option<PutSit
     if let Some(why) = sites.refusal(site).await? {
         return Err(Error::Report(("NotAllowed", why)));
     }
+    if let Some(why) = site.spec.find_contradictions().pop() {
+        return Err(Error::Report(("Refused", why)));
+    }
     let name = &listed::name_in_cluster(site);
     let own = ListedSite::new(site, site.spec.hosts.clone().unwrap_or_default());
     let without_hosts = ListedSite::new(site, []);
@@ -193,7 +196,9 @@ fn document(site: &CacheSite) -> Value {
 /// because members may resolve names that the operator cannot.
 async fn check_origin_dns(site: &CacheSite) -> ConditionUpdate {
     let namespace = listed::cluster_ref(site).0;
-    for origin in site.spec.origin.iter().chain(site.spec.more_origins.iter().flatten()) {
+    let more = site.spec.site_keys().remove("more_origins").unwrap_or_default();
+    let more: Vec<String> = serde_json::from_value(more).unwrap_or_default();
+    for origin in site.spec.origin.iter().chain(&more) {
         let Some((host, port)) = parse_host_port(origin) else { continue };
         // A name without dots may be a Service in the members' namespace.
         let mut names = vec![host.to_owned()];

@@ -10,7 +10,7 @@ use kube::api::{ListParams, Patch, PatchParams, PostParams};
 use kube::{Api, Client, ResourceExt};
 use serde_json::{Value, json};
 use shoal_base::tasks::Tasks;
-use shoal_operator::crd::{CacheCluster, CachePool};
+use shoal_operator::crd::{CacheCluster, CachePool, CacheSite};
 
 use crate::kubelet::FakeKubelet;
 use crate::members::{SharedFakeTier, locked};
@@ -104,6 +104,11 @@ impl OperatorFixture {
         let patch = Patch::Merge(json!({ "spec": spec }));
         let api = self.api::<CacheCluster>();
         api.patch("demo", &PatchParams::default(), &patch).await.unwrap();
+    }
+
+    pub(crate) async fn patch_site(&self, name: &str, spec: Value) {
+        let patch = Patch::Merge(json!({ "spec": spec }));
+        self.api::<CacheSite>().patch(name, &PatchParams::default(), &patch).await.unwrap();
     }
 
     /// Changes an annotation to trigger a reconciliation of the cluster and the pool.

@@ -17,6 +17,7 @@ pub(crate) async fn sites_and_runs(fixture: &OperatorFixture) {
         .await;
     fixture.wait_for_condition::<CacheSite>("docs", "Ready", "True").await;
     assert_eq!(locked(&fixture.tier).sites["docs"]["origin"], "https://origin.example.com");
+    two_spellings_of_a_key_must_agree(fixture).await;
     let purge = json!({ "purges": [{ "site": "docs" }] });
     fixture
         .create::<CachePurge>(object(fixture.space, "CachePurge", "all", with_cluster_ref(purge)))
@@ -58,6 +59,15 @@ pub(crate) async fn sites_and_runs(fixture: &OperatorFixture) {
         (gone && !locked(&fixture.tier).sites.contains_key("docs")).then_some(())
     })
     .await;
+}
+
+async fn two_spellings_of_a_key_must_agree(fixture: &OperatorFixture) {
+    fixture.patch_site("docs", json!({ "ttl": { "default_s": 5, "defaultS": 6 } })).await;
+    let refused = fixture.wait_for_condition::<CacheSite>("docs", "Stalled", "True").await;
+    assert!(refused["message"].as_str().unwrap().contains("spec.ttl.defaultS"), "{refused}");
+    fixture.patch_site("docs", json!({ "ttl": { "default_s": null } })).await;
+    fixture.wait_for_condition::<CacheSite>("docs", "Ready", "True").await;
+    assert_eq!(locked(&fixture.tier).sites["docs"]["ttl"], json!({ "default_s": 6 }));
 }
 
 async fn failed_purge_is_reported_and_repeated(fixture: &OperatorFixture) {

@@ -287,12 +287,19 @@ async fn misspelt_keys_and_wrong_types_in_tables_are_reported() {
     };
     let units = json!({ "connectTimeoutMs": "3s", "budget": { "bytes_per_s": "50MiB" } });
     eventually("a valid site", || async { create(units.clone(), "--validate=true").ok() }).await;
+    let spellings = json!({
+        "host_header": "client", "ttl": { "defaultS": "1min" },
+        "path": [{ "prefix": "/a/", "hostHeader": "origin", "client_limits": { "burstS": 1 } }],
+    });
+    create(spellings, "--validate=true").unwrap();
     let misspelt = json!({ "ttl": { "defualt_s": 60 } });
     let warning = create(misspelt.clone(), "--validate=warn").unwrap();
     assert!(warning.contains(r#"Warning: unknown field "spec.ttl.defualt_s""#), "{warning}");
     for (fields, part) in [
         (misspelt, r#"unknown field "spec.ttl.defualt_s""#),
-        (json!({ "ttl": { "defaultS": 60 } }), r#"unknown field "spec.ttl.defaultS""#),
+        (json!({ "ttl": { "defaults": 60 } }), r#"unknown field "spec.ttl.defaults""#),
+        (json!({ "more_origins": ["http://a.test/b"] }), "without user, path and query"),
+        (json!({ "path": [{ "hostHeader": "mine" }] }), "supported values"),
         (json!({ "path": [{ "key": { "srot": true } }] }), r#""spec.path[0].key.srot""#),
         (json!({ "ttl": { "default_s": true } }), "spec.ttl.default_s"),
         (json!({ "key": { "ignore": "utm_*" } }), "must be of type array"),

@@ -49,6 +49,11 @@ sites:
   docs:
     hosts: [docs.example.com, "*.docs.example.com"]
     origin: https://docs-origin.example.com
+    # Both spellings, at both levels.
+    host_header: client
+    firstByteTimeoutMs: 5s
+    path:
+      - {prefix: /api/, hostHeader: origin, ttl: {default_s: 5, maxS: 1min}}
 nodeLocal:
   enabled: true
   pool: edge

@@ -1,0 +1,4 @@
+# refused: adminHTTPS
+cluster:
+  enabled: true
+  spec: {tls: {adminHTTPS: true}}

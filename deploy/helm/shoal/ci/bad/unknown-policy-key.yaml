@@ -1,0 +1,4 @@
+# refused: matchLabel
+networkPolicy:
+  enabled: true
+  clients: [{podSelector: {matchLabel: {app: proxy}}}]

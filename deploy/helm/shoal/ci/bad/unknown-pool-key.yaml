@@ -1,0 +1,4 @@
+# refused: clasName
+cluster: {enabled: true}
+pools:
+  main: {ingress: {clasName: nginx}}
