@@ -315,3 +315,35 @@ fn every_node_serves_a_stale_copy_of_any_size_while_it_is_validated() {
         assert_eq!(files.count()[0], LENGTHS.len());
     }
 }
+
+#[test]
+fn a_file_without_a_lifetime_leaves_the_origin_once() {
+    let cluster = share_cluster(3);
+    let version = Arc::new(AtomicUsize::new(0));
+    let (bodies, requests) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
+    let state = [&version, &bodies, &requests].map(Arc::clone);
+    let origin = ScriptedOrigin::start(move |request, out| {
+        let [version, bodies, requests] = &state;
+        requests.fetch_add(1, Ordering::Relaxed);
+        let length = version.load(Ordering::Relaxed);
+        let tag = format!("\"{length}\"");
+        let lines = format!("ETag: {tag}\r\nContent-Type: application/zip");
+        if request.header("if-none-match") == tag {
+            return answer(request, out, 304, &lines, b"");
+        }
+        bodies.fetch_add(1, Ordering::Relaxed);
+        answer(request, out, 200, &lines, &vec![b'x'; length])
+    });
+    let site = cluster.add_site(origin.url());
+    // The last two are versions of one file.
+    for (target, length) in [("/small", 20_000), ("/large", 3_000_000), ("/large", 3_000_001)] {
+        version.store(length, Ordering::Relaxed);
+        for node in 0..3 {
+            assert_eq!(site.edge(node).get(target).unwrap().body.len(), length);
+            // The index learns of an object shortly after its response has ended.
+            std::thread::sleep(Duration::from_secs(2));
+        }
+        let cost = [&bodies, &requests].map(|count| count.swap(0, Ordering::Relaxed));
+        assert_eq!(cost, [1, 3], "bodies and requests for {target} with {length} bytes");
+    }
+}

@@ -1,5 +1,5 @@
 //! A cluster with the nodes' eviction policy (PURE). A full cluster keeps one copy of most whole
-//! objects, so its disks act as one. Only content that is never fresh has a copy per node.
+//! objects, so its disks act as one.
 //!
 //! A part is also stored by each node that reads it. That duplicate displaces other content there, and
 //! its hits do not protect the owner's copy. So a log that is mostly ranges gets one disk per node.
@@ -76,8 +76,7 @@ impl ClusterModel {
             nodes,
             objects: create_objects(sample),
         };
-        for run in sample.runs.iter().flat_map(|run| split_among_nodes(*run, nodes)) {
-            let run = &run;
+        for run in &sample.runs {
             model.open_parts.clear();
             let entry = model.find_owned(run, WHOLE);
             let was_stored = model.contains(entry);
@@ -204,12 +203,10 @@ impl ClusterModel {
         is_miss
     }
 
-    /// The copy that a full cluster keeps for a result of [`split_among_nodes`].
+    /// The copy that a full cluster keeps.
     fn find_owned(&self, run: &RequestRun, part: u32) -> ModelEntry {
         let object = run.terms.key as u32;
-        let node = if run.terms.is_per_node {
-            run.position
-        } else if part == WHOLE && self.disks.len() == 1 {
+        let node = if part == WHOLE && self.disks.len() == 1 {
             0
         } else {
             (hash_stably((object, part)) % self.nodes) as u32
@@ -257,19 +254,6 @@ fn fills_parts(run: &RequestRun) -> bool {
 /// The node that gets a run's first request. Requests are taken to reach the nodes in turn.
 fn find_reader(run: &RequestRun, nodes: u64) -> u32 {
     (u64::from(run.position) % nodes) as u32
-}
-
-/// Divides a run for content with a copy per node among the nodes, starting at a random one. Each
-/// share has its node's number as its position. Other runs stay as they are.
-fn split_among_nodes(run: RequestRun, nodes: u64) -> impl Iterator<Item = RequestRun> {
-    let shares = if run.terms.is_per_node { nodes.min(u64::from(run.count)) as u32 } else { 1 };
-    (0..shares).map(move |share| {
-        if !run.terms.is_per_node {
-            return run;
-        }
-        let node = (hash_stably(run.position) % nodes + u64::from(share)) % nodes;
-        RequestRun { count: (run.count - share).div_ceil(shares), position: node as u32, ..run }
-    })
 }
 
 /// Creates the objects, with parts large enough to bound the time and memory of a replay.

@@ -63,8 +63,6 @@ pub(super) struct CacheTerms {
     pub(super) key: u64,
     pub(super) lifetimes_s: LifetimesS,
     pub(super) allows_parts: bool,
-    /// The response is never fresh, so each node fetches its own copy from the origin.
-    pub(super) is_per_node: bool,
     /// For a request without a host, the series of rotated files that has it; otherwise 0.
     pub(super) series: u16,
     /// The response is shorter than its object, but others have the same length.
@@ -155,16 +153,8 @@ impl EstimateRules {
         self.queries.add(&request.host, &target);
         self.has_unstripped_query |=
             site.key.changes_query() && !site.key.strip && target != requested;
-        let is_per_node = lifetimes_s == [0; LIFETIMES_MAX] && !site.origin_authorizes();
         let allows_parts = site.parts != InParts::Off;
-        Ok(CacheTerms {
-            key,
-            lifetimes_s,
-            allows_parts,
-            is_per_node,
-            series,
-            has_recurring_length: false,
-        })
+        Ok(CacheTerms { key, lifetimes_s, allows_parts, series, has_recurring_length: false })
     }
 
     fn find_lifetimes(

@@ -22,7 +22,6 @@ fn take_sample(
             key: hash_stably(object),
             lifetimes_s: [0, 10, 600, 1 << 30],
             allows_parts: true,
-            is_per_node: false,
             series: 0,
             has_recurring_length: false,
         };
@@ -140,17 +139,6 @@ fn a_replaced_file_is_no_cancelled_download() {
     assert_eq!(count_fetched_mib(&[50, 50, 50, 100, 100, 100, 100]), 150);
     assert_eq!(count_fetched_mib(&[100, 100, 100, 100, 50, 50, 50]), 150);
     assert_eq!(count_fetched_mib(&[100, 9, 100, 9, 100, 9, 100]), 100, "all cancel at one point");
-}
-
-#[test]
-fn each_node_fetches_content_that_is_never_fresh() {
-    for runs_max in [usize::MAX, 2000] {
-        let mut sample = take_sample(runs_max, (0..6000).map(|_| (0, whole(100))));
-        sample.runs.iter_mut().for_each(|run| run.terms.is_per_node = true);
-        let totals = ReplayTotals::simulate(&sample, MIB, 3);
-        assert_eq!(totals.fills, TrafficVolume::new(3, 300));
-        assert_eq!(totals.validations[0].requests, 5997.0);
-    }
 }
 
 #[test]

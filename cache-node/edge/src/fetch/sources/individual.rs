@@ -4,8 +4,10 @@
 //! There are two cases. If a response must be validated on every use, the stored or growing copy is
 //! confirmed for this request only. If a response cannot be stored, it is passed through.
 //!
-//! Invariants: no request waits for another; a `304` about the client's own copy goes to the
+//! Invariants: no request waits for another client's response; a `304` about the client's own copy goes to the
 //! client; a response that turns out to be shareable is stored while it is sent.
+
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::SET_COOKIE;
@@ -15,18 +17,31 @@ use shoal_http::caching::serve::{is_ever_fresh, is_for_outages, is_within_error_
 use shoal_http::caching::validation::{ConfirmedCopy, Validation};
 use shoal_http::caching::{conditional, parts};
 use shoal_http::message::hop;
+use shoal_proto::limits::SMALL_OBJECT_BYTES_MAX;
 use shoal_proto::{Header, ObjectHead};
+use shoal_swarm::InlineBody;
 
 use crate::fetch::Fetcher;
 use crate::fetch::flights::flight::{Flight, FlightOutcome};
 use crate::fetch::flights::job::FlightJob;
+use crate::fetch::gate::commit::NewObject;
 use crate::fetch::heap::on_heap;
 use crate::fetch::request::classified::ClassifiedResponse;
-use crate::fetch::request::types::{FetchError, FetchRequest, OriginResponse, Result};
+use crate::fetch::request::types::{FetchError, FetchRequest, Lookup, OriginResponse, Result};
 use crate::fetch::response::found::{FoundObject, LookupResult};
 
 /// How often a copy that is validated for each use is stored again during `stale-if-error`.
 const RENEWALS_PER_WINDOW: u64 = 10;
+/// How long a request looks for a newer version on other nodes, before it validates this node's copy.
+const SUCCESSOR_WAIT: Duration = Duration::from_millis(250);
+
+/// Whether a new version of this object is worth a lookup in the index for each request.
+fn is_large_and_never_fresh(found: &FoundObject) -> bool {
+    let head = found.head();
+    !is_ever_fresh(&head.freshness)
+        && !found.is_outline()
+        && head.length > Some(SMALL_OBJECT_BYTES_MAX)
+}
 
 impl Fetcher {
     /// Fetches a response for this request only. `known` is the local object under its key.
@@ -47,6 +62,12 @@ impl Fetcher {
         if self.prefers_own_url(request, known.is_some()) {
             return on_heap(|| self.pass_request(request)).await.map(LookupResult::Origin);
         }
+        let known = match known {
+            Some(own) if is_large_and_never_fresh(&own) => {
+                Some(on_heap(|| self.adopt_successor(request, &own)).await.unwrap_or(own))
+            }
+            known => known,
+        };
         let head = known.as_ref().map(|known| parts::whole(known.head()));
         let validation =
             Validation::new(&request.conditions, &request.credentials(), head.as_ref());
@@ -90,6 +111,33 @@ impl Fetcher {
             }
             _ => self.store_or_pass(request, None, classified).await,
         }
+    }
+
+    /// Replaces `own` with a newer version that another node has fetched. If the origin confirms that
+    /// version, its body comes from that node.
+    async fn adopt_successor(
+        &self,
+        request: &FetchRequest,
+        own: &FoundObject,
+    ) -> Option<FoundObject> {
+        let inner = &self.inner;
+        let own = own.clone().into_stored()?;
+        let search = async {
+            let (_, holders, position) = inner.find_holders(&request.site, request.key).await?;
+            (holders.object != own.object_id()).then_some(())?;
+            let read = inner.read_any_manifest(request.key, &holders, InlineBody::Unneeded);
+            Some((read.await?.0, position))
+        };
+        let (manifest, position) = tokio::time::timeout(SUCCESSOR_WAIT, search).await.ok()??;
+        let head = manifest.head();
+        let is_successor = head.freshness.response_time_ms
+            > own.manifest().head().freshness.response_time_ms
+            && !is_ever_fresh(&head.freshness)
+            && parts::total(head).is_none()
+            && inner.is_usable(head, request);
+        is_successor.then_some(())?;
+        let stored = inner.commit(NewObject::WithoutChunks(&manifest), position).await.ok()?;
+        Some(FoundObject::stored(stored, Lookup::Hit))
     }
 
     /// Stores a response that others can use, while its client gets it; any other passes through.

@@ -10,7 +10,8 @@
 //!   as they are read. A changed object thus costs no transfer of its old version.
 //!
 //! After a `304` the holders get the new manifest, which would otherwise be lost with this node's copy.
-//! Objects that are never fresh are left out, because each node validates its own copy of them.
+//!
+//! An object that is never fresh is adopted too, and each request then validates it like a local copy.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +20,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
-use shoal_http::caching::serve::{OriginFailure, is_ever_fresh, is_within_error_window};
+use shoal_http::caching::serve::{OriginFailure, is_within_error_window};
 use shoal_http::site::Site;
 use shoal_proto::wire::v1::IndexHead;
 use shoal_proto::wire::v1::follow_failed::Reason;
@@ -83,11 +84,12 @@ fn decide_stale_use(facts: StaleFacts) -> StaleUse {
     let StaleFacts { verdict, is_selected, may_end, is_fallback, bridges_outage, asks_origin } =
         facts;
     match verdict {
-        CopyVerdict::Gone | CopyVerdict::NeverFresh => StaleUse::Ignore,
+        CopyVerdict::Gone => StaleUse::Ignore,
         _ if may_end && (!is_selected || (is_fallback && bridges_outage)) => StaleUse::LookAgain,
         _ if !is_selected => StaleUse::Ignore,
         CopyVerdict::ServeAndRefresh if may_end => StaleUse::Serve,
         CopyVerdict::ServeStale if may_end => StaleUse::LookAgain,
+        CopyVerdict::NeverFresh if may_end && asks_origin => StaleUse::LookAgain,
         _ if asks_origin || bridges_outage => StaleUse::Adopt,
         _ => StaleUse::Ignore,
     }
@@ -170,7 +172,7 @@ impl FetcherState {
     }
 
     /// Asks the publisher, whose manifest is the newest, and further holders if it fails or is late.
-    async fn read_any_manifest(
+    pub(super) async fn read_any_manifest(
         &self,
         key: ObjectKey,
         holders: &ObjectHolders,
@@ -225,11 +227,7 @@ impl FlightJob {
         let is_newer = self.stale.as_ref().is_none_or(|own| {
             own.manifest().head().freshness.response_time_ms < head.freshness.response_time_ms
         });
-        if !is_newer
-            || !is_ever_fresh(&head.freshness)
-            || is_failure(head)
-            || self.is_outdated(head)
-        {
+        if !is_newer || is_failure(head) || self.is_outdated(head) {
             return StaleUse::Ignore;
         }
         let facts = self.inner.collect_facts_for(&self.request, head);
@@ -407,6 +405,8 @@ mod tests {
             (StaleFacts { is_selected: false, ..in_window }, StaleUse::LookAgain),
             (StaleFacts { is_selected: false, may_end: false, ..expired }, StaleUse::Ignore),
             (StaleFacts { verdict: CopyVerdict::Gone, ..expired }, StaleUse::Ignore),
+            (StaleFacts { verdict: CopyVerdict::NeverFresh, ..expired }, StaleUse::LookAgain),
+            (StaleFacts { verdict: CopyVerdict::NeverFresh, ..followed }, StaleUse::Ignore),
             (followed, StaleUse::Ignore),
             (StaleFacts { bridges_outage: true, ..followed }, StaleUse::Adopt),
             (
