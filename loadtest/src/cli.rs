@@ -5,9 +5,9 @@ use std::{net::SocketAddr, path::PathBuf};
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use shoal_bench::transfer::TransferEndArgs;
 use shoal_bench::{
-    cluster::ClusterScenario, http::HttpScenario, index::IndexScenario, policy::PolicyScenario,
-    runner::BenchArgs, sizing::SizingScenario, store::StoreScenario, swarm::SwarmScenario,
-    transfer::TransferScenario,
+    cluster::ClusterScenario, http::HttpScenario, index::IndexScenario, overload::OverloadScenario,
+    policy::PolicyScenario, runner::BenchArgs, sizing::SizingScenario, store::StoreScenario,
+    swarm::SwarmScenario, transfer::TransferScenario,
 };
 use shoal_load::scenario::estimate::EstimateArgs;
 use shoal_load::scenario::load::CatalogArgs;
@@ -26,8 +26,8 @@ const EXIT_CODES: &str =
 const EXAMPLES: &str = include_str!("help/examples.txt");
 
 /// The commands that measure Shoal's internals, which `--help` lists apart.
-const BENCHMARKS: [&str; 8] =
-    ["index", "cluster", "policy", "sizing", "store", "swarm", "transfer", "http"];
+const BENCHMARKS: [&str; 9] =
+    ["index", "cluster", "policy", "sizing", "store", "swarm", "transfer", "http", "overload"];
 
 /// The command line, with its examples.
 pub fn command() -> clap::Command {
@@ -101,6 +101,8 @@ pub enum LoadtestCommand {
     Transfer(BenchArgs<TransferScenario>),
     /// Measure a node's edge, compared with nginx and Varnish.
     Http(Box<BenchArgs<HttpScenario>>),
+    /// Measure a node beyond its capacity under a pod's limits, compared with nginx.
+    Overload(BenchArgs<OverloadScenario>),
     /// Print a shell completion script.
     Completion(CompletionArgs),
     /// Write a man page for each command.

@@ -36,6 +36,7 @@ pub async fn execute(command: LoadtestCommand) -> ExitCode {
         LoadtestCommand::Swarm(args) => runner::run(*args).await,
         LoadtestCommand::Transfer(args) => runner::run(args).await,
         LoadtestCommand::Http(args) => runner::run(*args).await,
+        LoadtestCommand::Overload(args) => runner::run(args).await,
         LoadtestCommand::Completion(args) => {
             print(&pages::completion(cli::command(), &args)).map(done)
         }

@@ -6,7 +6,7 @@
 //!
 //! | layer | modules |
 //! |---|---|
-//! | one benchmark each | `cluster`, `http`, `index`, `policy`, `sizing`, `store`, `swarm`, `transfer` |
+//! | one benchmark each | `cluster`, `http`, `index`, `overload`, `policy`, `sizing`, `store`, `swarm`, `transfer`. `overload` starts nginx as `http` does |
 //! | from flags to a report | `runner`, `target` |
 //! | what is measured | `tier`, `etcd` |
 //! | base | `connection`, `disk`, `ports` |
@@ -16,6 +16,7 @@ mod disk;
 pub mod etcd;
 pub mod http;
 pub mod index;
+pub mod overload;
 pub mod policy;
 mod ports;
 pub mod runner;

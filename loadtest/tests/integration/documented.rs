@@ -8,9 +8,9 @@ use schemars::{
 };
 use serde_json::{Value, json};
 use shoal_bench::{
-    cluster::ClusterScenario, http::HttpScenario, index::IndexScenario, policy::PolicyScenario,
-    runner::ReportOf, sizing::SizingScenario, store::StoreScenario, swarm::SwarmScenario,
-    transfer::TransferScenario,
+    cluster::ClusterScenario, http::HttpScenario, index::IndexScenario, overload::OverloadScenario,
+    policy::PolicyScenario, runner::ReportOf, sizing::SizingScenario, store::StoreScenario,
+    swarm::SwarmScenario, transfer::TransferScenario,
 };
 use shoal_load::{estimate::EstimateReport, report::RunReport};
 
@@ -60,6 +60,7 @@ fn schema() -> Value {
         ("shoal-loadtest cluster", schema_for::<ReportOf<ClusterScenario>>(&mut generator)),
         ("shoal-loadtest http", schema_for::<ReportOf<HttpScenario>>(&mut generator)),
         ("shoal-loadtest index", schema_for::<ReportOf<IndexScenario>>(&mut generator)),
+        ("shoal-loadtest overload", schema_for::<ReportOf<OverloadScenario>>(&mut generator)),
         ("shoal-loadtest policy", schema_for::<ReportOf<PolicyScenario>>(&mut generator)),
         ("shoal-loadtest sizing", schema_for::<ReportOf<SizingScenario>>(&mut generator)),
         ("shoal-loadtest store", schema_for::<ReportOf<StoreScenario>>(&mut generator)),

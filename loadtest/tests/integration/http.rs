@@ -28,7 +28,7 @@ const EVENT_COLUMNS: [&str; 2] = ["event", "cpu_us_per_event"];
 const LARGE_FILE_COLUMNS: [&str; 3] = ["source", "mb_per_s", "cpu_s_per_gb"];
 
 /// Whether this machine can run the benchmark; if not, the test is skipped.
-fn can_run_with(programs: &[&str]) -> bool {
+pub(crate) fn can_run_with(programs: &[&str]) -> bool {
     let folders = std::env::var("PATH").unwrap_or_default() + ":/usr/sbin";
     let found =
         |name: &&str| folders.split(':').any(|folder| Path::new(folder).join(name).is_file());

@@ -13,6 +13,7 @@ mod http;
 mod index;
 mod kinds;
 mod origin;
+mod overload;
 mod own_site;
 #[path = "../../../cache-node/tests/cli/pages.rs"]
 mod pages;

@@ -35,10 +35,10 @@ pub(super) fn origin(folder: &Path, listen: SocketAddr) -> String {
 
 /// The addresses that a server listens on.
 #[derive(Clone, Debug)]
-pub(super) struct ServerAddresses {
-    pub(super) http1: SocketAddr,
-    pub(super) http2: SocketAddr,
-    pub(super) tls: Option<SocketAddr>,
+pub(crate) struct ServerAddresses {
+    pub(crate) http1: SocketAddr,
+    pub(crate) http2: SocketAddr,
+    pub(crate) tls: Option<SocketAddr>,
 }
 
 impl ServerAddresses {
@@ -55,17 +55,17 @@ impl ServerAddresses {
 
 /// The settings of nginx as a cache.
 #[derive(Clone, Debug)]
-pub(super) struct CacheOptions {
-    pub(super) origin: SocketAddr,
-    pub(super) workers: usize,
-    pub(super) cache_bytes: u64,
+pub(crate) struct CacheOptions {
+    pub(crate) origin: SocketAddr,
+    pub(crate) workers: usize,
+    pub(crate) cache_bytes: u64,
     /// The folder with `cert.pem` and `key.pem`.
-    pub(super) tls_folder: PathBuf,
-    pub(super) access_log: Option<PathBuf>,
+    pub(crate) tls_folder: PathBuf,
+    pub(crate) access_log: Option<PathBuf>,
 }
 
 /// The configuration of nginx as a cache.
-pub(super) fn cache(folder: &Path, addresses: &ServerAddresses, options: &CacheOptions) -> String {
+pub(crate) fn cache(folder: &Path, addresses: &ServerAddresses, options: &CacheOptions) -> String {
     let CacheOptions { origin, workers, cache_bytes: max_size, tls_folder, access_log } = options;
     let at = folder.display();
     // A key takes 128 bytes of the zone, and only the workloads use many keys.

@@ -14,7 +14,7 @@
 //! | `targets` | the performance targets |
 
 mod clients;
-mod configs;
+pub(crate) mod configs;
 mod first_download;
 pub mod large_file;
 pub mod offload;
@@ -22,7 +22,7 @@ mod pace;
 mod parse;
 mod report;
 pub mod results;
-mod servers;
+pub(crate) mod servers;
 pub mod targets;
 pub mod workloads;
 

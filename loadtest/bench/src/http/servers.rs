@@ -54,7 +54,7 @@ impl ServerProcess {
 }
 
 /// Fetches `path` until the process answers or exits, and returns the body's hash.
-pub(super) async fn wait_for(
+pub(crate) async fn wait_for(
     process: &mut ManagedProcess,
     address: SocketAddr,
     path: &str,
@@ -103,7 +103,7 @@ fn processors(scenario: &HttpScenario) -> Result<(String, String)> {
     Ok((format!("0-{}", cores - 1), format!("{cores}-{}", all - 1)))
 }
 
-pub(super) fn require_program(name: &'static str) -> Result<PathBuf> {
+pub(crate) fn require_program(name: &'static str) -> Result<PathBuf> {
     let daemons =
         ["/usr/sbin", "/usr/local/sbin", "/sbin"].map(|folder| Path::new(folder).join(name));
     let in_sbin = daemons.into_iter().find(|path| path.is_file());
