@@ -22,6 +22,10 @@ const BRIDGED: StoryRule = StoryRule::unless_overloaded(
 );
 const VALIDATED: StoryRule =
     StoryRule::unless_overloaded("validations", "an expired copy is fetched without its validator");
+const BODY_FROM_PEER: StoryRule = StoryRule::unless_overloaded(
+    "validations of a peer's copy without a lifetime",
+    "a body without a lifetime leaves the origin once per node",
+);
 const OWN_PAGE: StoryRule = StoryRule::certain(
     "private pages with a guest's date",
     "a date confirms a guest's page for a user",
@@ -93,7 +97,12 @@ impl KnownCopy<'_> {
         let is_fresh = age.most < terms.lifetime && (is_local || asks_peers(log, call));
         checks.require(FRESH, call, is_fresh.then_some(is_reused && own.is_none()));
 
-        let is_at_hand = is_local || (asks_peers(log, call) && !terms.lifetime.is_zero());
+        let is_at_peer = if terms.lifetime.is_zero() {
+            is_only_published_copy(log, fetch, call)
+        } else {
+            asks_peers(log, call)
+        };
+        let is_at_hand = is_local || is_at_peer;
         let is_expired =
             is_at_hand && age.least >= terms.lifetime && !log.may_meet_stale_fill(call);
         let may_be_stale = is_expired && terms.may_be_stale && !terms.lifetime.is_zero();
@@ -130,8 +139,17 @@ impl KnownCopy<'_> {
             && !call.click.has_campaign
             && !log.site.is_demanding(&call.request);
         let is_conditional = own.map(|it| !it.request.is_plain());
-        checks.require(VALIDATED, call, if can_validate { is_conditional } else { None });
+        let rule = if terms.lifetime.is_zero() && !is_local { BODY_FROM_PEER } else { VALIDATED };
+        checks.require(rule, call, if can_validate { is_conditional } else { None });
     }
+}
+
+/// Whether `fetch` is the origin's only earlier response, and other nodes can know about it.
+fn is_only_published_copy(log: &StoryLog, fetch: &OriginFetch, call: &VisitorCall) -> bool {
+    log.site.read_directive(&call.request, "only-if-cached").is_none()
+        && call.request.method == "GET"
+        && log.fetches.iter().filter(|it| it.at < call.sent).count() == 1
+        && log.find_receipt(fetch) + PUBLICATION_DELAY < call.sent
 }
 
 /// A node does not join a peer's fill for `HEAD` or `only-if-cached`, or after responses that were not

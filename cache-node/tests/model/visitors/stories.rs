@@ -82,8 +82,14 @@ pub(super) fn generate_plan(seed: u64) -> VisitorPlan {
         kind(&mut writer);
         PageStory { name, page: writer.page, steps: writer.steps }
     };
-    let kinds =
-        [write_single_click, write_user_and_guest, write_lifetime, write_stale_copy, alternating];
+    let kinds = [
+        write_single_click,
+        write_user_and_guest,
+        write_lifetime,
+        write_stale_copy,
+        alternating,
+        write_confirmed_page,
+    ];
     VisitorPlan { site, stories: kinds.map(write).into() }
 }
 
@@ -160,6 +166,16 @@ fn write_lifetime(writer: &mut StoryWriter<'_>) {
         writer.steps.push(StoryStep::Wait);
     }
     writer.add(StoryWriter::draw_guest);
+}
+
+/// Guests at both nodes request a page that the origin must confirm each time.
+fn write_confirmed_page(writer: &mut StoryWriter<'_>) {
+    writer.page.lifetime_s = writer.rng.pick(&[None, Some(0)]);
+    writer.draw_directive(25);
+    let first = writer.node;
+    writer.add(|writer| Click { node: first, ..writer.draw_guest() });
+    writer.steps.push(StoryStep::Wait);
+    writer.add(|writer| Click { node: 1 - first, ..writer.draw_guest() });
 }
 
 /// A copy is stale, and the origin renews it or fails.
