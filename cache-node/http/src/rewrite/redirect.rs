@@ -2,6 +2,8 @@
 //! `Content-Location` and `Refresh`, so that clients that follow them stay behind the cache, like
 //! nginx's `proxy_redirect default`.
 //!
+//! A server that gets the client's `Host` may add its own port to it. Such a reference names the origin too.
+//!
 //! Invariants: only references to such a host, with the same scheme and port, are changed; query and
 //! fragment are kept, as is the path unless the site maps it. A redirect from an `http` origin to its
 //! `https` address is not changed, since that would cause a redirect loop. A reference to the cache
@@ -9,12 +11,13 @@
 //! upstream.
 
 use http::header::{CONTENT_LOCATION, LINK, LOCATION, REFRESH};
+use http::uri::Authority;
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 use super::links;
 use crate::config::forwarded::ClientEndpoint;
 use crate::message::hop::link_members;
-use crate::site::Site;
+use crate::site::{OriginUrl, Site};
 use crate::upstream::{self, link_routes};
 use crate::uri::reference::split_reference;
 
@@ -93,7 +96,13 @@ fn rewrite_url(site: &Site, front: ClientEndpoint<'_>, reference: &[u8]) -> Opti
 /// Gives a reference to the origin the client's path, scheme and host; `None` if it is unchanged.
 fn rewrite_to_cache(site: &Site, front: ClientEndpoint<'_>, reference: &[u8]) -> Option<Vec<u8>> {
     let mapped = match str::from_utf8(reference) {
-        Ok(text) => Some(site.map_reference(front.authority, text)?),
+        Ok(text) => {
+            let public = replace_private_port(site, front, text);
+            Some(
+                site.map_reference(front.authority, public.as_deref().unwrap_or(text))?
+                    .into_owned(),
+            )
+        }
         Err(_) => None,
     };
     let mapped = mapped.as_deref().map_or(reference, str::as_bytes);
@@ -101,6 +110,22 @@ fn rewrite_to_cache(site: &Site, front: ClientEndpoint<'_>, reference: &[u8]) ->
         Some((start, rest)) => Some([start.as_bytes(), rest].concat()),
         None => (mapped != reference).then(|| mapped.to_vec()),
     }
+}
+
+/// Gives a reference to the client's host at an origin's port the client's scheme and port. Ports 80 and 443
+/// are public, and so may be the one to which the origin sends a client without TLS.
+fn replace_private_port(site: &Site, front: ClientEndpoint<'_>, reference: &str) -> Option<String> {
+    let (scheme, authority, _) = split_reference(reference);
+    let authority = authority?;
+    let (host, port) = authority.rsplit_once(':')?;
+    let port = port.parse::<u16>().ok().filter(|port| ![80, 443].contains(port))?;
+    let has_port = |origin: &OriginUrl| origin.authority.port_u16() == Some(port);
+    let is_scheme = |name: &str| scheme.is_none_or(|it| it.eq_ignore_ascii_case(name));
+    let is_private = site.origins().any(has_port)
+        && front.authority.parse::<Authority>().ok()?.host().eq_ignore_ascii_case(host)
+        && (is_scheme("http") || is_scheme(front.scheme()));
+    let rest = reference.split_once("//")?.1.get(authority.len()..)?;
+    is_private.then(|| format!("{}://{}{rest}", front.scheme(), front.authority))
 }
 
 #[cfg(test)]
@@ -138,6 +163,9 @@ mod tests {
             ("//o.test:81/a", "/a"),
             ("https://p.test/a", "/a"),
             ("https://p.test:443/a", "/a"),
+            ("http://edge.test:81/a/?b#c", "/a/?b#c"),
+            ("https://Edge.test:81/a", "/a"),
+            ("//edge.test:81", ""),
         ] {
             let expected = format!("https://edge.test:8443{path}");
             assert_eq!(rewritten(LOCATION, reference, CLIENT, ""), expected, "{reference}");
@@ -160,6 +188,11 @@ mod tests {
             "http://o.test:81@other.test/a",
             "http://u@o.test:81/a",
             "http://o.test:810/a",
+            "http://edge.test/a",
+            "http://edge.test:82/a",
+            "http://other.test:81/a",
+            "http://u@edge.test:81/a",
+            "ftp://edge.test:81/a",
             "http://other.test/http://o.test:81/",
             "ftp://o.test:81/a",
             "",
@@ -167,6 +200,11 @@ mod tests {
             assert_eq!(rewritten(LOCATION, reference, CLIENT, ""), reference);
         }
         assert_eq!(rewritten(REFRESH, "5", CLIENT, ""), "5");
+        let plain = ClientEndpoint { secure: false, ..CLIENT };
+        assert_eq!(
+            rewritten(LOCATION, "https://edge.test:81/", plain, ""),
+            "https://edge.test:81/"
+        );
         let own = "http://o.test:81/a";
         assert_eq!(rewritten(LOCATION, own, CLIENT, "rewrite_redirects = false"), own);
     }
