@@ -57,6 +57,18 @@ struct PurgeCallBody {
     soft: bool,
 }
 
+impl PurgeCallBody {
+    fn read(call: &ControlCall) -> Result<Self, ControlError> {
+        let body: Self = call.parse_body()?;
+        check_count(body.purges.len(), PURGES_MAX, "purges")?;
+        if body.soft && body.purges.iter().any(|purge| purge["deployment"] == true) {
+            let remedy = "leave soft out: a deployment fetches everything anew";
+            return Err(ControlError::invalid("soft and deployment are both true", remedy));
+        }
+        Ok(body)
+    }
+}
+
 /// One purge: of a `url`, a `prefix`, a `tag` of a `site`, or a whole `site`.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -65,6 +77,9 @@ struct RequestedPurge {
     prefix: Option<String>,
     tag: Option<String>,
     site: Option<String>,
+    /// With only a `site`: scripts, styles and fonts that its origin no longer has are served for another day.
+    #[serde(default)]
+    deployment: bool,
 }
 
 /// A purge that has passed all checks that need no upstream.
@@ -130,14 +145,12 @@ impl PlannedPurge {
 impl ContentCalls {
     /// The error of each invalid purge; nothing is purged.
     pub(crate) async fn check_purges(self, call: ControlCall) -> CallResult {
-        let PurgeCallBody { purges, login, .. } = call.parse_body()?;
-        check_count(purges.len(), PURGES_MAX, "purges")?;
+        let PurgeCallBody { purges, login, .. } = PurgeCallBody::read(&call)?;
         calls::check_response(purges.into_iter().map(|it| self.check(it, login.as_ref(), &call)))
     }
 
     pub(crate) async fn purge(self, call: ControlCall) -> CallResult {
-        let PurgeCallBody { purges, mut login, soft } = call.parse_body()?;
-        check_count(purges.len(), PURGES_MAX, "purges")?;
+        let PurgeCallBody { purges, mut login, soft } = PurgeCallBody::read(&call)?;
         let targets: Vec<_> = purges.iter().map(read_target).collect();
         let checked = purges.into_iter().map(|item| self.check(item, login.as_ref(), &call));
         let checked: Vec<CheckedPurge> = checked.collect::<Result<_, _>>()?;
@@ -251,16 +264,31 @@ impl ContentCalls {
         call: &ControlCall,
     ) -> Result<PlannedPurge, ControlError> {
         match purge {
-            RequestedPurge { url: Some(url), prefix: None, tag: None, site: None } => {
+            RequestedPurge { url: None, prefix: None, tag: None, site: Some(site), deployment } => {
+                self.allow_site(&site, call)?;
+                let (by, matcher) = if deployment {
+                    ("deployment", Matcher::Deployment(site.clone(), clock::unix_ms() / 1_000))
+                } else {
+                    ("site", Matcher::Site(site.clone()))
+                };
+                Ok(PlannedPurge::new(site, by, PurgeCoverage::Matching(vec![matcher])))
+            }
+            RequestedPurge { deployment: true, .. } => Err(ControlError::invalid(
+                "deployment is true in a purge that is not of a whole site",
+                "give that purge only site and deployment",
+            )),
+            RequestedPurge { url: Some(url), prefix: None, tag: None, site: None, .. } => {
                 let named = self.read_purged_url(&url, call)?;
                 let keys = named.purged_keys(self.secret.as_bytes());
                 let site = named.site.name().to_owned();
                 Ok(PlannedPurge::new(site, "url", PurgeCoverage::Keys(named.site, keys)))
             }
-            RequestedPurge { url: None, prefix: Some(url), tag: None, site: None } => {
+            RequestedPurge { url: None, prefix: Some(url), tag: None, site: None, .. } => {
                 self.plan_prefix(&self.read_purged_url(&url, call)?)
             }
-            RequestedPurge { url: None, prefix: None, tag: Some(tag), site: Some(site) } => {
+            RequestedPurge {
+                url: None, prefix: None, tag: Some(tag), site: Some(site), ..
+            } => {
                 self.allow_site(&site, call)?;
                 let tag = read_tag(&tag).map_err(invalid_url_error)?;
                 let to_matcher = |tag| {
@@ -269,11 +297,6 @@ impl ContentCalls {
                 let matchers = list_tags(&tag)?.into_iter().map(to_matcher).collect();
                 let covered = PurgeCoverage::Matching(matchers);
                 Ok(PlannedPurge::new(site, "tag", covered))
-            }
-            RequestedPurge { url: None, prefix: None, tag: None, site: Some(site) } => {
-                self.allow_site(&site, call)?;
-                let covered = PurgeCoverage::Matching(vec![Matcher::Site(site.clone())]);
-                Ok(PlannedPurge::new(site, "site", covered))
             }
             RequestedPurge { .. } => {
                 let remedy = "give each purge one of url, name, prefix, tag with site, or site";

@@ -53,6 +53,10 @@ pub(super) struct PurgeArgs {
     /// again
     #[arg(long)]
     soft: bool,
+    /// Purge --site after a deployment: everything is fetched anew, but scripts, styles and fonts that the
+    /// origin no longer has are served for another day
+    #[arg(long, requires = "site", conflicts_with_all = ["soft", "tag"])]
+    deployment: bool,
     /// Purge a whole site without asking for confirmation
     #[arg(long, short)]
     yes: bool,
@@ -147,7 +151,15 @@ impl PurgeArgs {
         let prefixes = self.prefix.iter().map(|url| item(url, json!({ "prefix": url })));
         let tag_body = |tag: &str| json!({ "tag": tag, "site": self.site });
         let tags = self.tag.iter().map(|tag| item(tag, tag_body(tag)));
-        let site = self.whole_site().map(|site| item(site, json!({ "site": site })));
+        // Nodes of earlier releases refuse a key that they do not know.
+        let site_body = |site: &str| {
+            if self.deployment {
+                json!({ "site": site, "deployment": true })
+            } else {
+                json!({ "site": site })
+            }
+        };
+        let site = self.whole_site().map(|site| item(site, site_body(site)));
         urls.chain(prefixes).chain(tags).chain(site).collect()
     }
 
@@ -287,6 +299,11 @@ mod tests {
         assert_eq!(body, expected);
         let (targets, body) = targets_and_body("--site docs --yes");
         assert_eq!((targets, &body["purges"]), (vec!["docs".into()], &json!([{ "site": "docs" }])));
+        let (_, body) = targets_and_body("--site docs --deployment");
+        assert_eq!(body["purges"], json!([{ "site": "docs", "deployment": true }]));
+        for wrong in ["", "--site docs --soft", "--site docs --tag t"] {
+            assert!(args(&format!("--deployment {wrong}")).is_err(), "{wrong}");
+        }
         assert!(args("--tag t").is_err(), "a tag belongs to a site");
         for nothing in ["--file /dev/null", "--soft --file /dev/null"] {
             let refused = args(nothing).unwrap().list().unwrap_err();

@@ -91,7 +91,8 @@ impl ContentCalls {
     pub(crate) async fn find(&self, named: &ResolvedUrl, headers: &HeaderMap) -> StoreLookup {
         let secret = self.secret.as_bytes();
         let base_key = named.request_key(secret, headers);
-        let sent = hop::fill_headers(headers);
+        let fill = hop::fill_headers(headers);
+        let sent = vary::as_sent(&named.site, &fill);
         let mut key = base_key;
         for _ in 0..VARIANTS_MAX {
             let Some(found) = self.store.get_uncounted(&key).await else { break };

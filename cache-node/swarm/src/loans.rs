@@ -134,18 +134,33 @@ impl Loan {
     /// # Errors
     /// When the holder does not send the right chunk.
     pub async fn fetch_chunk(&self, index: u32) -> Result<Bytes, RpcError> {
-        let key = self.manifest.head().key;
-        let target = ChunkTarget { key, object: Some(self.object), growth: 0 };
-        let mut chunks = self.peers.chunks(&self.holder, target, &[index]).await?;
+        self.peers.fetch_chunk(&self.holder, &self.manifest, self.object, index).await
+    }
+}
+
+impl Peers {
+    /// Fetches one chunk of `object`, and verifies it against its manifest.
+    ///
+    /// # Errors
+    /// When the holder does not send the right chunk.
+    pub async fn fetch_chunk(
+        &self,
+        holder: &Member,
+        manifest: &Manifest,
+        object: ObjectId,
+        index: u32,
+    ) -> Result<Bytes, RpcError> {
+        let target = ChunkTarget { key: manifest.head().key, object: Some(object), growth: 0 };
+        let mut chunks = self.chunks(holder, target, &[index]).await?;
         let missing = || RpcError::new(ErrorKind::NotFound, "the holder lacks a chunk");
         let (_, data) = chunks.next().await.ok_or_else(missing)??;
         // A stream that is dropped before its end would be cancelled.
         chunks.next().await;
-        if self.manifest.hash(index) != Some(ChunkHash::from_chunk(&data)) {
-            self.peers.metrics().bad_chunks.inc();
+        if manifest.hash(index) != Some(ChunkHash::from_chunk(&data)) {
+            self.metrics().bad_chunks.inc();
             return Err(RpcError::new(ErrorKind::Corrupt, "the holder sent a wrong chunk"));
         }
-        self.peers.received(&self.holder, data.len() as u64);
+        self.received(holder, data.len() as u64);
         Ok(data)
     }
 }

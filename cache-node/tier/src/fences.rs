@@ -3,6 +3,7 @@
 //!
 //! A fence has a position in the index's log. It covers objects that it matches and whose fill
 //! began before this position. A hard fence removes the object, a soft one makes it stale.
+//! A deployment's fence is a hard one. It only lets a node tell that no other fence covers an object.
 //!
 //! Invariants: one entry per matcher and hardness, with its newest position; an object with unknown
 //! path or tags is covered by every prefix or tag fence of its site. The caller decides when a
@@ -34,6 +35,9 @@ pub enum Matcher {
     Prefix(String, u64),
     /// Objects of a site with a tag, by its label.
     Tag(String, u64),
+    /// All objects of a site that was deployed at this Unix time, in seconds. Each deployment has its own
+    /// entry, so that it replaces neither a plain purge of the site nor an earlier deployment.
+    Deployment(String, u64),
 }
 
 /// A matcher, and whether its fence is soft.
@@ -56,6 +60,9 @@ impl TryFrom<&v1::FenceMatcher> for FenceRule {
         };
         let matcher = match wire.matcher.as_ref().ok_or_else(missing)? {
             Wire::Key(key) => Matcher::Key(id_from("key", key)?),
+            Wire::Site(name) if wire.deployed_at_s > 0 && !wire.soft => {
+                Matcher::Deployment(site(name)?, wire.deployed_at_s)
+            }
             Wire::Site(name) => Matcher::Site(site(name)?),
             Wire::Prefix(of) => Matcher::Prefix(site(&of.site)?, of.label),
             Wire::Tag(of) => Matcher::Tag(site(&of.site)?, of.label),
@@ -68,13 +75,14 @@ impl From<&FenceRule> for v1::FenceMatcher {
     fn from(FenceRule { matcher, soft }: &FenceRule) -> Self {
         let label_matcher =
             |site: &String, label: &u64| v1::LabelMatcher { site: site.clone(), label: *label };
+        let deployed_at_s = if let Matcher::Deployment(_, at_s) = matcher { *at_s } else { 0 };
         let matcher = match matcher {
             Matcher::Key(key) => Wire::Key(key.to_wire()),
-            Matcher::Site(site) => Wire::Site(site.clone()),
+            Matcher::Site(site) | Matcher::Deployment(site, _) => Wire::Site(site.clone()),
             Matcher::Prefix(site, label) => Wire::Prefix(label_matcher(site, label)),
             Matcher::Tag(site, label) => Wire::Tag(label_matcher(site, label)),
         };
-        Self { matcher: Some(matcher), soft: *soft }
+        Self { matcher: Some(matcher), soft: *soft, deployed_at_s }
     }
 }
 
@@ -214,6 +222,8 @@ struct SiteFences {
     whole: NewestPositions,
     prefixes: LabelFences,
     tags: LabelFences,
+    /// The position and the time of each deployment.
+    deployments: BTreeSet<(u64, u64)>,
 }
 
 /// Sets the position at `key`, or removes it with position 0. Returns the previous position.
@@ -263,17 +273,25 @@ impl Fences {
                 set(&mut self.keys, *key, *soft, position);
                 return;
             }
-            Matcher::Site(site) | Matcher::Prefix(site, _) | Matcher::Tag(site, _) => (site, *soft),
+            Matcher::Site(site)
+            | Matcher::Prefix(site, _)
+            | Matcher::Tag(site, _)
+            | Matcher::Deployment(site, _) => (site, *soft),
         };
         let site_fences = self.sites.entry(site.clone()).or_default();
         match matcher {
             Matcher::Prefix(_, label) => site_fences.prefixes.set(*label, soft, position),
             Matcher::Tag(_, label) => site_fences.tags.set(*label, soft, position),
+            Matcher::Deployment(_, at_s) => {
+                site_fences.deployments.retain(|(_, other_s)| other_s != at_s);
+                site_fences.deployments.extend((position > 0).then_some((position, *at_s)));
+            }
             _ => *site_fences.whole.position_mut(soft) = position,
         }
         let empty = site_fences.whole == NewestPositions::default()
             && site_fences.prefixes.by_label.is_empty()
-            && site_fences.tags.by_label.is_empty();
+            && site_fences.tags.by_label.is_empty()
+            && site_fences.deployments.is_empty();
         if empty {
             self.sites.remove(site);
         }
@@ -315,6 +333,10 @@ impl Fences {
             Matcher::Site(site) => &self.sites.get(site)?.whole,
             Matcher::Prefix(site, label) => self.sites.get(site)?.prefixes.by_label.get(label)?,
             Matcher::Tag(site, label) => self.sites.get(site)?.tags.by_label.get(label)?,
+            Matcher::Deployment(site, at_s) => {
+                let mut deployments = self.sites.get(site)?.deployments.iter();
+                return Some(deployments.rfind(|(_, other_s)| other_s == at_s)?.0);
+            }
         };
         let position = *newest.position_mut(fenced.soft);
         (position > 0).then_some(position)
@@ -346,10 +368,30 @@ impl Fences {
         Some(self.newest(subject).hard).filter(|hard| subject.fence_position < *hard)
     }
 
+    /// The position and the time of the first deployment after an object's fill; `None` if there is none,
+    /// or if a fence of another kind covers the object too.
+    fn find_only_deployment(&self, subject: &FenceSubject<'_>) -> Option<(u64, u64)> {
+        let later = (subject.fence_position.saturating_add(1), 0)..;
+        let first = self.sites.get(subject.site)?.deployments.range(later).next()?;
+        let others = self.newest_purges(subject).verdict_for(subject.fence_position);
+        (others == FenceVerdict::Clear).then_some(*first)
+    }
+
+    /// The position and the time of a site's newest deployment.
+    fn find_last_deployment(&self, site: &str) -> Option<(u64, u64)> {
+        self.sites.get(site)?.deployments.last().copied()
+    }
+
     fn newest(&self, subject: &FenceSubject<'_>) -> NewestPositions {
+        let hard = self.find_last_deployment(subject.site).map_or(0, |(position, _)| position);
+        self.newest_purges(subject).merge(NewestPositions { hard, soft: 0 })
+    }
+
+    /// Like [`Fences::newest`], without deployments.
+    fn newest_purges(&self, subject: &FenceSubject<'_>) -> NewestPositions {
         let FenceSubject { key, site, labels, every_tag, fence_position: _ } = *subject;
         let mut newest = self.keys.get(key).copied().unwrap_or_default();
-        if let Some(SiteFences { whole, prefixes, tags }) = self.sites.get(site) {
+        if let Some(SiteFences { whole, prefixes, tags, .. }) = self.sites.get(site) {
             newest = newest
                 .merge(*whole)
                 .merge(prefixes.find_newest(labels))

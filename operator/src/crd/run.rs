@@ -40,6 +40,9 @@ use super::content::{ContentFilters, NamedContent};
 #[x_kube(validation = (
     "self == oldSelf",
     "a purge runs once and cannot change; make a new CachePurge"
+), validation = (
+    "!has(self.soft) || !self.soft || self.purges.all(p, !has(p.deployment) || !p.deployment)",
+    "a deployment fetches everything anew; leave soft out"
 ))]
 pub struct CachePurgeSpec {
     /// The cluster.
@@ -72,6 +75,9 @@ pub struct CachePurgeSpec {
      !has(self.platforms) && !has(self.include) && !has(self.exclude)",
     "name one of url, prefix and site, or set name; tag goes with site, and platforms, include \
      and exclude go with name"
+), validation = (
+    "!has(self.deployment) || has(self.site) && !has(self.tag) && !has(self.name)",
+    "deployment purges a whole site; set it with site alone"
 ))]
 pub struct PurgeItem {
     /// The URL of an object, as clients request it.
@@ -91,6 +97,10 @@ pub struct PurgeItem {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 256))]
     pub tag: Option<String>,
+    /// With only `site`: the site was deployed. Everything is fetched anew, but scripts, styles and fonts
+    /// that its origin no longer has are served for another day.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deployment: Option<bool>,
     /// Content by name, such as `image:nginx:1.27`, `model:ORG/NAME` or `s3://BUCKET/PREFIX`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 1_024))]

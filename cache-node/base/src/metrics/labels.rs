@@ -127,5 +127,7 @@ named! {
         OriginSlow = "origin-slow",
         /// The client accepts it, by `max-stale`.
         Client = "client",
+        /// It is a script, style or font that the origin no longer has after a deployment purge.
+        Deployment = "deployment",
     }
 }

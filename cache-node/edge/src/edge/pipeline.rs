@@ -16,7 +16,7 @@ use http::header::{
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
 use http_body::Body;
 use hyper::upgrade::OnUpgrade;
-use shoal_http::caching::{downstream, serve};
+use shoal_http::caching::{downstream, serve, web_files};
 use shoal_http::message::chain;
 use shoal_http::message::hop::{self, HeaderLookup};
 use shoal_http::upstream::{denials, ollama};
@@ -308,7 +308,11 @@ async fn answer(
     causes::mark_loop(edge, request, (&uri, &sent), &mut reply);
     // After the filters, since the site's `response_headers` may state a lifetime.
     let status = reply.response.status();
-    if reply.stale.is_some() && request.policy.digest.is_none() {
+    let headers = reply.response.headers();
+    let has_false_lifetime =
+        web_files::is_stand_in(&request.site, &request.target, status.as_u16(), headers)
+            && request.site.response_headers.set_lifetime();
+    if has_false_lifetime || (reply.stale.is_some() && request.policy.digest.is_none()) {
         downstream::mark_stale(&request.site, reply.response.headers_mut());
     }
     if status == StatusCode::OK

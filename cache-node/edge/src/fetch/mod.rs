@@ -107,6 +107,7 @@ use public::doubts::Doubts;
 use request::parallel_versions::ParallelVersions;
 use request::permissions::Permissions;
 use request::sharing_history::SharingHistory;
+use request::stand_ins::SecondTries;
 use sources::parts::sampled::SampledFiles;
 use sources::recent_findings::RecentFindings;
 use sources::split_fill::SplitConnections;
@@ -153,6 +154,7 @@ pub(crate) struct FetcherState {
     flights: Arc<Flights>,
     recursion: Recursion,
     recent: Mutex<SharingHistory>,
+    second_tries: Mutex<SecondTries>,
     /// Locks that let only one reader at a time fetch an object's missing chunks.
     chunk_locks: Locks<ObjectId>,
     permissions: Permissions,
@@ -187,7 +189,10 @@ impl Deref for FetcherState {
 
 impl Fetcher {
     /// Creates a read path whose flights run in `tasks`.
-    pub fn new(parts: FetchParts, tasks: Tasks) -> Self {
+    pub fn new(mut parts: FetchParts, tasks: Tasks) -> Self {
+        let directory = Arc::clone(&parts.directory);
+        let find = move |site: &Site| purges::find_site_purge(&directory, &parts.secret, site);
+        parts.origin = parts.origin.with_purges(Arc::new(find));
         let me = parts.directory.node_id();
         let view = parts.directory.watch_view();
         let exchange = Arc::new(ExchangeClient::new(parts.peers.clone(), me, view.clone()));
@@ -214,6 +219,7 @@ impl Fetcher {
                 read_parts: ranges::parts::read_filled_parts,
             },
             recent: Mutex::default(),
+            second_tries: Mutex::default(),
             chunk_locks: Locks::default(),
             permissions: Permissions::default(),
             parallel_versions: Mutex::default(),

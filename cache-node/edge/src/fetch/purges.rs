@@ -4,20 +4,35 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use shoal_http::keys::label;
 use shoal_http::pins::responses;
 use shoal_http::site::Site;
 use shoal_http::upstream::RequestPolicy;
 use shoal_proto::ObjectKey;
 use shoal_proto::wire::v1::PurgeReply;
+use shoal_tier::fences::FenceSubject;
 
 use super::heap::on_heap;
 use super::{Fetcher, FetcherState};
-use crate::directory::Invalidation;
+use crate::directory::{Directory, Invalidation};
 use crate::sweeper::PurgeSweeper;
 use crate::tasks::Tasks;
 
 /// How long a client's write waits for the owner of its URL.
 const OWNER_WAIT: Duration = Duration::from_millis(100);
+
+/// The position of the newest purge, of any kind, that covers a whole site; 0 if there is none. Plug-ins purge a
+/// site by the prefix `/`.
+pub(super) fn find_site_purge(directory: &Directory, secret: &[u8; 32], site: &Site) -> u64 {
+    let any_object = FenceSubject {
+        key: &ObjectKey::new([0; 32]),
+        site: site.name(),
+        labels: &[label::root_label(secret, site.name())],
+        every_tag: false,
+        fence_position: 0,
+    };
+    directory.fences(|fences| fences.covering(&any_object)).unwrap_or(0)
+}
 
 impl FetcherState {
     /// Finds the objects that the index may not know, as when a node was lost before it had published one.

@@ -23,7 +23,7 @@ use shoal_http::pins::responses::OriginLapse;
 use super::Fetcher;
 use super::heap::on_heap;
 use super::outage::deadline::Awaited;
-use super::outage::lapse::{classify, read_status};
+use super::outage::lapse::{classify, is_stand_in, read_status};
 use super::public::records::RequestArrival;
 use super::request::grant::Authorization;
 use super::request::types::{Extent, FetchRequest, Result};
@@ -91,7 +91,9 @@ impl Fetcher {
             }
         };
         let (fetched, lapse) = self.examine(&request, arrival, fetched).await;
-        match lapse {
+        let lacks_file = fetched.as_ref().is_ok_and(|it| is_stand_in(&request, it))
+            && self.inner.has_recent_deployment(&request.site);
+        match lapse.or(lacks_file.then_some(OriginLapse::Missing)) {
             Some(lapse) => on_heap(|| self.replace_result(&request, lapse, fetched)).await,
             None if self.inner.uses_pins(&request) => {
                 on_heap(|| self.complete_from_pin(&request, fetched)).await

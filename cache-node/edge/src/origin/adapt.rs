@@ -14,11 +14,11 @@ use http::header::{
     IF_NONE_MATCH, IF_RANGE, IF_UNMODIFIED_SINCE, RANGE,
 };
 use http::{HeaderMap, Method, StatusCode};
-use shoal_http::caching::conditional;
 use shoal_http::caching::origin_compression::{
     complete_accept_ranges, complete_tag, complete_vary,
 };
 use shoal_http::caching::ttl_bounds::LifetimeBounds;
+use shoal_http::caching::{conditional, web_files};
 use shoal_http::message::digest::DIGEST_HEADERS;
 use shoal_http::message::hop;
 use shoal_http::rewrite::follow;
@@ -52,6 +52,7 @@ impl OriginClient {
         let must_be_content = is_as_site && !site.credentials.listings;
         let again = must_be_content.then(|| request.copy());
         let bounds = LifetimeBounds::new(site, &request.target, &request.headers);
+        let is_web_file = web_files::is_web_file(site, &request.target);
         let accepted = request.headers.get(ACCEPT_ENCODING).cloned();
         let requested_tag = request.headers.get(IF_NONE_MATCH).cloned();
         let document_type = packages::document_type(site, &request.target);
@@ -80,6 +81,9 @@ impl OriginClient {
             if let (StatusCode::NOT_MODIFIED, Some(tag)) = (response.status, requested_tag) {
                 complete_tag(&tag, &mut response.headers);
             }
+            let is_stand_in = is_web_file
+                && web_files::replaces_file(response.status.as_u16(), &response.headers);
+            let bounds = if is_stand_in { bounds.without_minimum() } else { bounds };
             bounds.apply(site, response.status, &mut response.headers);
         }
         if let Some(kind) = document_type

@@ -12,6 +12,9 @@
 //! origin closed the pooled connection before it could have read the request; this applies only to
 //! idempotent methods without a body. [`transport::http2`] describes its own retries.
 //!
+//! A load balancer chooses a server per connection. So a connection takes requests only for a short time
+//! ([`transport::tracked`]), and none for a site that was purged after it was opened ([`pools`]).
+//!
 //! A module imports only from those below it in this table, and the shared state from this file.
 //!
 //! | module | purpose |
@@ -75,15 +78,15 @@ use budget::SiteBudgets;
 use login::{Logins, NodeIdentities};
 use message::body::SendBody;
 use message::failure::SendFailure;
+use message::head::Reuse;
 use message::response;
-use pools::{Pools, SitePools};
+use pools::{FindSitePurge, Pools, SitePools};
 use routing::bypass::Bypasses;
 use routing::health::OriginHealth;
 use slots::RequestSlots;
 use transport::bound_login::has_bound_login;
 use transport::connect::{self, OriginConnector};
-use transport::http1::{self, Reuse};
-use transport::http2;
+use transport::{http1, http2};
 
 /// Idle timeout of pooled connections, in milliseconds. Shorter than the 5 s after which common
 /// servers close them.
@@ -113,6 +116,8 @@ pub struct OriginRequest {
     pub is_probe: bool,
     /// A node has removed the client's credentials, so a rate limit on it may not apply to clients.
     pub is_as_guest: bool,
+    /// The request must not use a connection that is already open.
+    pub needs_new_connection: bool,
     /// How the request is treated.
     pub policy: Arc<RequestPolicy>,
     /// Its priority while it waits for the site's budget.
@@ -225,6 +230,7 @@ impl Destination<'_> {
 pub struct OriginClient {
     pools: Arc<Pools>,
     site_pools: Arc<SitePools>,
+    find_site_purge: FindSitePurge,
     roots: Arc<rustls::RootCertStore>,
     /// Encodes targets that the URI parser rejects, until they are written.
     mark: RawTargetMark,
@@ -263,6 +269,7 @@ impl OriginClient {
         Ok(Self {
             pools: Pools::new(OriginConnector::new(tls), &mark, &tasks),
             site_pools: Arc::default(),
+            find_site_purge: Arc::new(|_| 0),
             roots,
             mark,
             tasks,
@@ -372,7 +379,7 @@ impl OriginClient {
             }
         }
         let again = is_repeatable(&method, body.is_end_stream()).then(|| head.clone());
-        let sent = match (self.attempt(Reuse::Pooled, site, head, body).await, again) {
+        let sent = match (self.attempt(Reuse::from_head(&head), site, head, body).await, again) {
             (Err(SendFailure::Race), Some(head)) => {
                 tracing::debug!(site = site.name(), "pooled connection had been closed, retrying");
                 self.attempt(Reuse::Fresh, site, head, SendBody::new(None)).await

@@ -2,6 +2,10 @@
 //!
 //! Invariants: a connection is reused only with the TLS settings that opened it. Changed files are used
 //! within [`READ_EVERY`]. Unusable files are an error, never a connection without them.
+//!
+//! After the purge of a whole site, its requests use only connections that were opened later: older ones may
+//! lead to the servers that a deployment has replaced. Its first request replaces all pools, also those of other
+//! origins. Running requests keep their connections, which close afterwards.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -34,11 +38,35 @@ const READ_EVERY: Duration = Duration::from_secs(1);
 /// Maximum number of settings and origin pairs per generation.
 const POOLS_MAX: usize = 1_024;
 
+/// Returns the position of the newest purge of a whole site; 0 if there is none.
+pub(crate) type FindSitePurge = Arc<dyn Fn(&Site) -> u64 + Send + Sync>;
+
 /// Connections that are opened in the same way.
 pub(crate) struct Pools {
     pub(crate) connector: OriginConnector,
+    current: Mutex<Arc<PoolGeneration>>,
+}
+
+/// Connections that were opened after the same purge.
+pub(crate) struct PoolGeneration {
+    /// The position of that purge.
+    position: u64,
+    pub(crate) connector: OriginConnector,
     pub(crate) http1: Http1,
     pub(crate) http2: Http2,
+}
+
+impl PoolGeneration {
+    fn new(
+        position: u64,
+        connector: OriginConnector,
+        mark: &RawTargetMark,
+        tasks: &Tasks,
+    ) -> Arc<Self> {
+        let http1 = Http1::new(connector.with_alpn(&[b"http/1.1"]), mark, tasks.clone());
+        let http2 = Http2::new(connector.with_alpn(&[b"h2", b"http/1.1"]), tasks.clone());
+        Arc::new(Self { position, connector, http1, http2 })
+    }
 }
 
 impl Pools {
@@ -47,9 +75,8 @@ impl Pools {
         mark: &RawTargetMark,
         tasks: &Tasks,
     ) -> Arc<Self> {
-        let http1 = Http1::new(connector.with_alpn(&[b"http/1.1"]), mark, tasks.clone());
-        let http2 = Http2::new(connector.with_alpn(&[b"h2", b"http/1.1"]), tasks.clone());
-        Arc::new(Self { connector, http1, http2 })
+        let current = Mutex::new(PoolGeneration::new(0, connector.clone(), mark, tasks));
+        Arc::new(Self { connector, current })
     }
 }
 
@@ -79,8 +106,29 @@ impl OriginClient {
         Self { pools: Pools::new(connector, &self.mark, &self.tasks), ..self }
     }
 
+    /// Keeps a site's requests off the connections from before its last purge.
+    #[must_use]
+    pub(crate) fn with_purges(self, find_site_purge: FindSitePurge) -> Self {
+        Self { find_site_purge, ..self }
+    }
+
     /// The pools for a request of `site`.
     pub(crate) async fn select_pools(
+        &self,
+        site: &Site,
+        head: &Request<()>,
+    ) -> Result<Arc<PoolGeneration>, SendFailure> {
+        let pools = self.select_by_tls(site, head).await?;
+        let purged = (self.find_site_purge)(site);
+        let mut current = pools.current.lock();
+        if current.position < purged {
+            let connector = pools.connector.clone();
+            *current = PoolGeneration::new(purged, connector, &self.mark, &self.tasks);
+        }
+        Ok(Arc::clone(&current))
+    }
+
+    async fn select_by_tls(
         &self,
         site: &Site,
         head: &Request<()>,

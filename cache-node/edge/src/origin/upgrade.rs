@@ -12,8 +12,9 @@ use shoal_http::site::Site;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::message::body::{BodyResources, SendBody};
-use super::message::{head, response};
-use super::transport::http1::{self, Reuse};
+use super::message::head::{self, Reuse};
+use super::message::response;
+use super::transport::http1;
 use super::{Destination, OriginClient, OriginRequest, OriginResponse, Result, timeout};
 use crate::clock;
 use crate::text::error_chain;

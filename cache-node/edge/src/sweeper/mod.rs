@@ -3,7 +3,7 @@
 //! A purge takes effect when its fence arrives, since every read checks the fences. Removal only frees
 //! space, and lets the node forget the fence. An object that is named by its key is removed at once. The
 //! others are found by a *sweep*, which reads every manifest: `schedule` decides when, and
-//! [`SweepPace`] how fast.
+//! [`SweepPace`] how fast. A sweep spares the scripts, styles and fonts that only a recent deployment covers.
 //!
 //! Invariants: no sweep begins between an object's admission and its becoming visible. The store's
 //! mark never advances beyond the purges that the saved mirror of the pins reflects.
@@ -18,6 +18,7 @@ use futures::future::join;
 use parking_lot::Mutex;
 use shoal_http::caching::compression::copy_key;
 use shoal_http::caching::parts::{self, ObjectPart};
+use shoal_http::caching::web_files;
 use shoal_http::config::compress::Coding;
 use shoal_proto::{ObjectHead, ObjectKey};
 use shoal_tier::fences::{FenceSubject, SweepPace};
@@ -185,8 +186,9 @@ impl PurgeSweeper {
     /// Returns the number of removed objects; `None` if some were not checked.
     async fn remove_all_purged(&self) -> Option<u64> {
         let directory = Arc::clone(&self.directory);
-        let is_fenced =
-            move |head: &ObjectHead| directory.fences(|it| it.should_remove(&head.into()));
+        let is_fenced = move |head: &ObjectHead| {
+            directory.fences(|it| it.should_remove(&head.into())) && !is_kept(&directory, head)
+        };
         self.store.forget_borrowed_where(is_fenced).await.ok()?;
         let count_fences = || self.directory.fences(FenceTable::count);
         let mut pace = SweepPace::new(self.store.usage().objects as u64, count_fences());
@@ -256,11 +258,17 @@ fn should_remove(directory: &Directory, store: &Store, head: &ObjectHead) -> boo
         return false;
     }
     if !is_protected(store, head) {
-        return true;
+        return !is_kept(directory, head);
     }
     directory.note_purged(head);
     // A soft purge spares pinned objects: they cannot change, or serve only as a fallback.
     directory.is_pin_purged(head)
+}
+
+/// Whether a purged object stays for the pages that are still open after a deployment.
+fn is_kept(directory: &Directory, head: &ObjectHead) -> bool {
+    let deployed_at_s = directory.fences(|fences| fences.find_deployment(&head.into()));
+    deployed_at_s.is_some_and(|at_s| web_files::is_kept(head, at_s, clock::unix_ms()))
 }
 
 fn is_protected(store: &Store, head: &ObjectHead) -> bool {

@@ -27,7 +27,7 @@ pub(super) fn is_sweep_due(secret: &[u8; 32], waiting: &[(u64, FenceRule)], sett
             Matcher::Prefix(site, label) => {
                 prefixes.insert((site.as_str(), *label));
             }
-            Matcher::Site(_) | Matcher::Tag(_, _) => return true,
+            Matcher::Site(_) | Matcher::Tag(_, _) | Matcher::Deployment(_, _) => return true,
         }
     }
     if waiting.len() >= WAITING_FENCES_MAX {

@@ -229,6 +229,10 @@ fn describe_cause(
             "Origins may read this spelling of the URL, or of a cookie's name, in several ways."
                 .to_owned()
         }
+        UncachedReason::StandIn => {
+            "The origin sent a page, a redirect or a 404 instead of a script, style or font."
+                .to_owned()
+        }
         UncachedReason::NoQuorum => {
             "The node reaches no super-node with a quorum, and too few other nodes report the same, \
              so it may have missed a purge."
@@ -272,6 +276,7 @@ fn describe_remedy(
         UncachedReason::HeadersTooLarge => remedies::HEADERS_TOO_LARGE,
         UncachedReason::Unidentified => remedies::UNIDENTIFIED,
         UncachedReason::Spelling => "Use the plain spelling.",
+        UncachedReason::StandIn => "Deploy the file, or correct the link to it.",
         UncachedReason::Bypass => "Remove bypass from the site or its path rule.",
         UncachedReason::BypassCookie => "If it is not a login, remove it from cookies.bypass.",
         UncachedReason::BypassIf => "If the response is the same for all, remove that entry.",

@@ -24,6 +24,7 @@
 //! | `compression` | chooses between a response and its compressed copies |
 //! | `origin_compression` | `Vary`, entity-tags and ranges of responses that the origin has compressed |
 //! | `parts` | large objects that are stored in parts |
+//! | `web_files` | scripts, styles and fonts, and what origins send instead during a deployment |
 
 pub mod advice;
 pub mod audience;
@@ -49,3 +50,4 @@ pub mod uncached;
 pub mod validation;
 pub mod vary;
 pub mod version;
+pub mod web_files;

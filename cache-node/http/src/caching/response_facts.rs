@@ -73,4 +73,7 @@ pub enum NotStorable {
     /// The response may depend on the spelling of the URL.
     #[error("spelling")]
     Spelling,
+    /// A page, a redirect or a 404 answers the request for a script, style or font.
+    #[error("stand-in")]
+    StandIn,
 }

@@ -50,6 +50,12 @@ impl LifetimeBounds {
         Self { min_s, max_s: site.ttl.max_s, has_keyed_cookie }
     }
 
+    /// The bounds for a response whose lifetime must not grow.
+    #[must_use]
+    pub fn without_minimum(self) -> Self {
+        Self { max_s: self.max_s, ..Self::default() }
+    }
+
     /// Prepares a response from the host that the origin redirected to. Object stores mark every
     /// signed download as `private`, although the origin redirects all clients there.
     pub fn apply_behind_redirect(

@@ -42,6 +42,8 @@ pub enum UncachedReason {
     Unidentified,
     /// The request spells its URL or a cookie's name unusually.
     Spelling,
+    /// A page, a redirect or a 404 answers the request for a script, style or font.
+    StandIn,
     /// The site or its path rule has `bypass`.
     Bypass,
     /// The request has a cookie of `cookies.bypass`.
@@ -73,6 +75,7 @@ impl UncachedReason {
             Self::HeadersTooLarge => "headers_too_large",
             Self::Unidentified => "unidentified",
             Self::Spelling => "spelling",
+            Self::StandIn => "stand_in",
             Self::Bypass => "bypass",
             Self::BypassCookie => "bypass_cookie",
             Self::BypassIf => "bypass_if",
@@ -118,6 +121,7 @@ impl UncachedReason {
             NotStorable::HeadersTooLarge => Self::HeadersTooLarge,
             NotStorable::Unnamed | NotStorable::Encoded => Self::Unidentified,
             NotStorable::Spelling => Self::Spelling,
+            NotStorable::StandIn => Self::StandIn,
         }
     }
 

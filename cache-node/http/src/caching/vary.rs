@@ -2,7 +2,8 @@
 //!
 //! A response that varies is stored with the *mark* of its request: a keyed hash of the headers
 //! named by `Vary`, so that no client data is stored. It answers all requests with the same mark.
-//! Other variants have their own keys, derived from the URL's key and their mark.
+//! Other variants have their own keys, derived from the URL's key and their mark. The request that counts
+//! is the one that the origin gets: see [`as_sent`].
 //!
 //! `Accept-Encoding` is treated differently, since its values differ between clients: there is one
 //! copy per encoding that the origin produces, and it answers all clients that accept this
@@ -15,6 +16,8 @@
 //! Invariants: an invalid header name in `Vary` is treated as `*`. An absent header differs from an
 //! empty one. Normalisation never changes the meaning of a value.
 
+use std::borrow::Cow;
+
 use http::header::{
     ACCEPT, ACCEPT_CHARSET, ACCEPT_ENCODING, ACCEPT_LANGUAGE, AUTHORIZATION, COOKIE,
 };
@@ -25,6 +28,7 @@ use super::syntax::split_unquoted;
 use crate::hash::{add_part, to_key};
 use crate::message::codings;
 use crate::message::hop::{VARIANT_HEADER, is_alias};
+use crate::site::Site;
 
 /// In a mark: the request accepted gzip.
 const ACCEPTED_GZIP: &str = "gzip";
@@ -50,6 +54,16 @@ fn parse_vary<'a>(lines: impl Iterator<Item = &'a [u8]>) -> Option<Vec<HeaderNam
 fn stored_vary(stored: &[Header]) -> Option<Vec<HeaderName>> {
     let lines = stored.iter().filter(|header| header.name == "vary");
     parse_vary(lines.map(|header| header.value.as_ref()))
+}
+
+/// A fill's headers after the site's `request_headers`. Clients that differ only in a header that the site sets
+/// or removes get the same response, and so share one variant.
+pub fn as_sent<'a>(site: &Site, fill: &'a HeaderMap) -> Cow<'a, HeaderMap> {
+    let mut sent = Cow::Borrowed(fill);
+    if site.request_headers.names().next().is_some() {
+        site.request_headers.apply(sent.to_mut());
+    }
+    sent
 }
 
 /// Whether a stored response varies by this request header.

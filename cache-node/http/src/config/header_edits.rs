@@ -43,6 +43,11 @@ impl HeaderEdits {
         self.apply_selected(headers, |name, value| !(is_error && grants_lifetime(name, value)));
     }
 
+    /// Whether the changes give a response a lifetime in browsers or other caches.
+    pub fn set_lifetime(&self) -> bool {
+        self.set.iter().any(|(name, value)| grants_lifetime(name, value))
+    }
+
     fn apply_selected(
         &self,
         headers: &mut HeaderMap,

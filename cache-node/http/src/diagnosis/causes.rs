@@ -193,6 +193,7 @@ impl SiteCause {
             UncachedReason::Spelling => SPELLING,
             UncachedReason::ClientDirective => CLIENT_DIRECTIVE,
             UncachedReason::Status
+            | UncachedReason::StandIn
             | UncachedReason::Bypass
             | UncachedReason::BypassCookie
             | UncachedReason::BypassIf

@@ -172,6 +172,11 @@ fn spelled_path_label(secret: &[u8; 32], site: &str, path: &str) -> u64 {
     label(secret, PATH, site, if deep { deepest } else { path })
 }
 
+/// The label of the prefix `/`, which all objects of a site have.
+pub fn root_label(secret: &[u8; 32], site: &str) -> u64 {
+    label(secret, PATH, site, "/")
+}
+
 /// The label of a tag.
 pub fn tag_label(secret: &[u8; 32], site: &str, tag: &str) -> u64 {
     label(secret, TAG, site, tag)

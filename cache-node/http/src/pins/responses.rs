@@ -129,16 +129,20 @@ impl PinHeader {
 
 /// Whether a pinned response is the variant for a request. Pinned responses are not encoded, which
 /// suits every client. The clients of registries and model hubs accept the representation that a
-/// pin requests.
+/// pin requests. A pin may have the mark of a request from before the site's `request_headers`.
 pub fn selects(
     secret: &[u8; 32],
+    site: &Site,
     policy: &RequestPolicy,
     pinned: &ObjectHead,
     request: &HeaderMap,
 ) -> bool {
     let mut request = request.clone();
     request.remove(ACCEPT_ENCODING);
-    policy.scope.is_some() || policy.adapter.is_some() || vary::selects(pinned, secret, &request)
+    policy.scope.is_some()
+        || policy.adapter.is_some()
+        || vary::selects(pinned, secret, &vary::as_sent(site, &request))
+        || vary::selects(pinned, secret, &request)
 }
 
 /// Adds the labels of the captured response, which include its tags.

@@ -145,6 +145,25 @@ impl FenceTable {
         self.kept.find_hard_fence(subject)
     }
 
+    /// The Unix time in seconds of the deployment that has replaced a stored object; `None` if another
+    /// purge may cover the object too, or if the deployment's fence is about to be forgotten.
+    pub fn find_deployment(&self, subject: &FenceSubject<'_>) -> Option<u64> {
+        let (position, at_s) = self.kept.find_only_deployment(subject)?;
+        let knows_all = subject.fence_position >= self.gone_before.max(self.tier_start);
+        (knows_all && position > self.floor).then_some(at_s)
+    }
+
+    /// Like [`FenceTable::find_deployment`] for another node's object, to which the forgotten fences
+    /// may not have been applied.
+    pub fn find_deployment_at_peer(&self, subject: &FenceSubject<'_>) -> Option<u64> {
+        self.find_deployment(subject).filter(|_| subject.fence_position >= self.floor)
+    }
+
+    /// The Unix time in seconds of a site's newest deployment.
+    pub fn find_last_deployment(&self, site: &str) -> Option<u64> {
+        self.kept.find_last_deployment(site).map(|(_, at_s)| at_s)
+    }
+
     /// Whether an object may enter the store. `vouched` is the position at which the index
     /// confirmed that the object is current, having applied all fences up to there; 0 if it did
     /// not.
@@ -204,10 +223,11 @@ impl FenceTable {
         }
         let floor = self.floor.min(pass.upto);
         self.kept.forget_upto(floor);
-        // Objects under soft fences are still stored.
-        let soft = self.kept.after(0).find(|(_, fenced)| fenced.soft);
+        // Objects under soft fences are still stored, and so are some under a deployment's fence.
+        let spares = |it: &FenceRule| it.soft || matches!(it.matcher, Matcher::Deployment(..));
+        let sparing = self.kept.after(0).find(|(_, fenced)| spares(fenced));
         let clear =
-            soft.map_or(pass.upto, |(position, _)| pass.upto.min(position.saturating_sub(1)));
+            sparing.map_or(pass.upto, |(position, _)| pass.upto.min(position.saturating_sub(1)));
         clear.min(self.lowest_admitted.unwrap_or(u64::MAX))
     }
 

@@ -86,7 +86,8 @@ fn matchers_round_trip_and_wrong_ones_are_refused() {
             assert_eq!(FenceRule::try_from(&v1::FenceMatcher::from(&fenced)), Ok(fenced));
         }
     }
-    let refused = |matcher| FenceRule::try_from(&v1::FenceMatcher { matcher, soft: false });
+    let refused =
+        |matcher| FenceRule::try_from(&v1::FenceMatcher { matcher, soft: false, deployed_at_s: 0 });
     assert_eq!(refused(None).unwrap_err().field, "matcher");
     assert_eq!(refused(Some(Wire::Key(vec![1; 31].into()))).unwrap_err().field, "key");
     for name in [String::new(), "x".repeat(NAME_BYTES_MAX + 1)] {

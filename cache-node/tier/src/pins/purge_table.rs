@@ -90,7 +90,7 @@ impl PinPurgeTable {
         matcher: &Matcher,
     ) -> Vec<&'a PinRecord> {
         let (site, hashes) = match matcher {
-            Matcher::Site(site) => {
+            Matcher::Site(site) | Matcher::Deployment(site, _) => {
                 let of_site = records.iter().filter(|it| it.site == *site && it.pages > 0);
                 return of_site.map(|record| &**record).collect();
             }

@@ -193,7 +193,7 @@ pub async fn cycle_lease(
 /// When the fence was not committed in time.
 pub async fn purge(channel: &Channel, node_id: u64, object: &BenchObject) -> Result<u32, RpcError> {
     let matcher = Some(Matcher::Key(Bytes::copy_from_slice(&object.key)));
-    let matcher = Some(v1::FenceMatcher { matcher, soft: false });
+    let matcher = Some(v1::FenceMatcher { matcher, soft: false, deployed_at_s: 0 });
     let request = v1::PurgeRequest { matcher, node_id, wait_ms: 0 };
     Ok(with_deadline(2 * WRITE_DEADLINE, client(channel).purge(request)).await?.nodes_acknowledged)
 }

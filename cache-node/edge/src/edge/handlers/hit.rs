@@ -16,7 +16,7 @@ use http::header::{
 };
 use http::{HeaderMap, HeaderValue, Method};
 use parking_lot::RwLock;
-use shoal_http::caching::compression;
+use shoal_http::caching::{compression, web_files};
 use shoal_http::site::Site;
 use shoal_http::upstream::{denials, ollama};
 use shoal_proto::ObjectHead;
@@ -115,9 +115,11 @@ fn find<'a>(
     }
     // Only private content is stored by its digest.
     let cached = request.build_cache_request(&edge.secret, None);
-    // Only the general path recognises redirects that loop.
+    // Only the general path recognises redirects that loop, and keeps the site's lifetimes off stand-ins.
     let is_plain = |head: &ObjectHead| {
-        !(300..400).contains(&head.status) && filters::is_same_for_all(site, head)
+        !(300..400).contains(&head.status)
+            && filters::is_same_for_all(site, head)
+            && !web_files::is_stand_in(site, &request.target, head.status, head)
     };
     let sends_body = &|head: &ObjectHead| {
         *method == Method::GET
@@ -125,8 +127,15 @@ fn find<'a>(
             && is_plain(head)
             && compression::choose_coding(site, headers, headers, head).is_none()
     };
-    let query =
-        HitQuery { site, key: cached.key, headers, client: &cached.client, now_ms, sends_body };
+    let query = HitQuery {
+        site,
+        key: cached.key,
+        headers,
+        build_fill_headers: &|| request.build_fill_headers(),
+        client: &cached.client,
+        now_ms,
+        sends_body,
+    };
     let hit = edge.fetcher.hit(&query);
     let hit = match hit.filter(|hit| is_plain(hit.manifest().head())) {
         Some(hit) if site.compress.is_enabled() => edge.fetcher.select_coding(site, headers, hit),

@@ -97,6 +97,7 @@ pub(crate) fn record_lookup(
     let cause = match object.lookup {
         Lookup::Stale(StaleReason::OriginError) => "The origin has failed.",
         Lookup::Stale(StaleReason::OriginSlow) => "The origin did not respond in time.",
+        Lookup::Stale(StaleReason::Deployment) => "A deployment has removed the file.",
         Lookup::Hit | Lookup::Stale(_) => return ResponseNotes::default(),
         _ => return record_object(edge, request, object),
     };

@@ -35,7 +35,8 @@ impl FetchRequest {
 impl FetcherState {
     /// Whether the request selects a response, by `Vary`.
     pub(crate) fn selects(&self, head: &ObjectHead, request: &FetchRequest) -> bool {
-        vary::selects(head, &self.secret, &request.headers)
+        head.header("vary").is_none()
+            || vary::selects(head, &self.secret, &vary::as_sent(&request.site, &request.headers))
     }
 
     /// Whether this node serves the site's fresh copies without a validation.

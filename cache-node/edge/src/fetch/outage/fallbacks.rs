@@ -20,7 +20,7 @@ use shoal_http::upstream::spellings;
 use shoal_proto::Header;
 
 use super::challenges::BASIC_CHALLENGE;
-use super::lapse::{is_stale_after_error, read_status};
+use super::lapse::{is_stale_after_error, is_stand_in, read_status};
 use crate::clock;
 use crate::fetch::Fetcher;
 use crate::fetch::heap::on_heap;
@@ -38,6 +38,8 @@ pub(super) enum Fallback {
     /// A pinned response. It comes first, since a tag's newer manifest may name layers that no node
     /// has.
     Pin,
+    /// A script, style or font that a deployment has removed. It replaces only a stand-in.
+    KeptFile,
     /// This node's copy, within `stale-if-error`.
     StaleCopy,
     /// Content that the origin has served to a guest.
@@ -51,8 +53,9 @@ pub(super) enum Fallback {
 }
 
 /// The fallbacks in the order in which they are tried.
-pub(super) const FALLBACKS: [Fallback; 6] = [
+pub(super) const FALLBACKS: [Fallback; 7] = [
     Fallback::Pin,
+    Fallback::KeptFile,
     Fallback::StaleCopy,
     Fallback::PublicRecord,
     Fallback::EarlierPermission,
@@ -75,6 +78,14 @@ impl Fetcher {
         let fallbacks = match &fetched {
             Ok(response) if is_stale_after_error(response) => &[Fallback::Pin][..],
             _ if lapse.is_undecided() => &FALLBACKS,
+            Ok(response) if is_stand_in(request, response) => {
+                let is_missing = OriginLapse::from_status(read_status(response)).is_some();
+                if is_missing && may_replace(response) {
+                    &[Fallback::Pin, Fallback::KeptFile][..]
+                } else {
+                    &[Fallback::KeptFile]
+                }
+            }
             Ok(response) if may_replace(response) => &[Fallback::Pin],
             _ => return fetched,
         };
@@ -118,7 +129,9 @@ impl Fetcher {
                 if *fallback != Fallback::Pin && on_heap(conflict).await {
                     continue;
                 }
-                object.lookup = Lookup::Stale(reason);
+                let is_kept = *fallback == Fallback::KeptFile;
+                object.lookup =
+                    Lookup::Stale(if is_kept { StaleReason::Deployment } else { reason });
                 return Some(Fetched::Object(object));
             }
         }
@@ -142,6 +155,8 @@ impl Fetcher {
                 }
                 None => on_heap(|| self.read_respelled_pin(request, lapse)).await,
             },
+            Fallback::KeptFile if lapse.is_undecided() => None,
+            Fallback::KeptFile => on_heap(|| inner.read_kept_file(request)).await,
             Fallback::StaleCopy if site.origin_authorizes() => {
                 on_heap(|| self.read_with_held_permission(request)).await
             }

@@ -1,9 +1,10 @@
 //! Classifies the result of a request's attempt.
 
 use http::StatusCode;
+use shoal_http::caching::web_files;
 use shoal_http::pins::responses::OriginLapse;
 
-use crate::fetch::request::types::{FetchError, Lookup, Result, StaleReason};
+use crate::fetch::request::types::{FetchError, FetchRequest, Lookup, Result, StaleReason};
 use crate::fetch::response::fetched::Fetched;
 
 /// Why a fallback may replace a result, if at all.
@@ -13,6 +14,19 @@ pub(crate) fn classify(fetched: &Result<Fetched>) -> Option<OriginLapse> {
         Err(FetchError::NotCached | FetchError::Closed) => None,
         Ok(fetched) if is_stale_after_error(fetched) => Some(OriginLapse::Outage),
         Ok(fetched) => OriginLapse::from_status(read_status(fetched)),
+    }
+}
+
+/// Whether the result is the origin's stand-in for a script, style or font.
+pub(crate) fn is_stand_in(request: &FetchRequest, fetched: &Fetched) -> bool {
+    match fetched {
+        Fetched::Object(object) => web_files::is_stand_in(
+            &request.site,
+            &request.target,
+            object.head.status,
+            &*object.head,
+        ),
+        Fetched::Pass(response) => request.is_stand_in(response),
     }
 }
 

@@ -218,7 +218,13 @@ impl Fetcher {
         let (header, mut head) = PinHeader::split(found.head())?;
         if evidence.is_some_and(|it| !it.allows(&request.site, &head))
             || is_pin_closed(&request.site, &head)
-            || !responses::selects(&inner.secret, &request.policy, &head, &request.headers)
+            || !responses::selects(
+                &inner.secret,
+                &request.site,
+                &request.policy,
+                &head,
+                &request.headers,
+            )
         {
             return None;
         }

@@ -16,6 +16,7 @@
 //! | `permissions` | the permissions that this node remembers |
 //! | `remaining_range` | requests the rest of an interrupted body |
 //! | `sharing_history` | the keys whose responses could not be shared recently |
+//! | `stand_ins` | pages, redirects and 404s that answer the request for a script, style or font |
 
 pub(super) mod classified;
 pub(super) mod client_ranges;
@@ -30,4 +31,5 @@ pub(super) mod parallel_versions;
 pub(super) mod permissions;
 pub(super) mod remaining_range;
 pub(super) mod sharing_history;
+pub(super) mod stand_ins;
 pub(super) mod types;

@@ -10,10 +10,10 @@ use http::header::ACCEPT_ENCODING;
 use http::{HeaderMap, Method, StatusCode};
 use shoal_http::caching::conditional::allows_not_modified;
 use shoal_http::caching::freshness::ExchangeTimes;
-use shoal_http::caching::parts;
 use shoal_http::caching::storable::{
     NotStorable, RequestFacts, ResponseFacts, is_for_all_spellings, names_content, storable,
 };
+use shoal_http::caching::{parts, web_files};
 use shoal_http::config::rules::{CachingRules, LifetimeMode};
 use shoal_http::message::resume::{ResponseHead, is_transient};
 use shoal_http::rewrite::follow;
@@ -96,6 +96,15 @@ impl FetchRequest {
         if !response.status.is_success() && spellings::may_be_unknown(&self.site, &self.target) {
             return Err(NotStorable::Spelling);
         }
+        if web_files::is_stand_in(
+            &self.site,
+            &self.target,
+            response.status.as_u16(),
+            response.headers,
+        ) && !web_files::may_store_stand_in(&self.site, response)
+        {
+            return Err(NotStorable::StandIn);
+        }
         let request = RequestFacts { method: &Method::GET, credentials: &self.credentials() };
         storable(request, response, &self.site)
     }
@@ -133,6 +142,8 @@ impl FetchRequest {
         let storable = self.may_store(ResponseFacts { status, headers, length, times });
         let whole_storable = match status {
             _ if storable == Err(NotStorable::GuestsOnly) && !is_transient(status) => storable,
+            // The next server may have the file.
+            _ if storable == Err(NotStorable::StandIn) => return (storable, None),
             // An error says nothing about how the next response is shared.
             _ if status.is_client_error() || status.is_server_error() => return (storable, None),
             // Nor does a login page that is returned instead of protected content.
@@ -205,10 +216,11 @@ impl FetcherState {
             confirmed: as_site,
             is_probe: request.is_probe,
             is_as_guest: request.is_as_guest,
+            needs_new_connection: request.needs_new_connection,
             policy: Arc::clone(&request.policy),
             priority: request.priority.clone(),
         };
-        let response: BoxFuture<'_, _> = on_heap(|| self.origin.fetch(&request.site, sent, true));
+        let response: BoxFuture<'_, _> = on_heap(|| self.send_until_file(request, sent));
         let response = response.await?;
         if response.status == StatusCode::NOT_MODIFIED && !is_conditional {
             let reason = "304 answers a request without a condition".to_owned();
@@ -218,6 +230,29 @@ impl FetcherState {
             request.verify_if_empty(&response)?;
         }
         Ok(response)
+    }
+
+    /// Sends a request, and repeats it once on a new connection if a stand-in answers it.
+    async fn send_until_file(
+        &self,
+        request: &FetchRequest,
+        sent: OriginRequest,
+    ) -> Result<OriginResponse, OriginError> {
+        let site = &request.site;
+        let may_repeat = sent.method == Method::GET
+            && !sent.is_probe
+            && web_files::is_web_file(site, &request.target);
+        let mut again =
+            may_repeat.then(|| OriginRequest { needs_new_connection: true, ..sent.copy() });
+        let mut next = sent;
+        loop {
+            let response = self.origin.fetch(site, next, true).await?;
+            let may_try = || self.second_tries.lock().try_take(clock::monotonic(), request.key);
+            match again.take() {
+                Some(again) if request.is_stand_in(&response) && may_try() => next = again,
+                _ => return Ok(response),
+            }
+        }
     }
 
     /// Sends a request with the client's own credentials. Its response may go to that client.
@@ -310,11 +345,13 @@ impl FetcherState {
         let position = self.directory.fence_position();
         let request_ms = clock::unix_ms();
         let response = response.await?;
-        Ok(request.classify(
-            response,
-            ExchangeTimes { request_ms, response_ms: clock::unix_ms() },
-            position,
-        ))
+        let times = ExchangeTimes { request_ms, response_ms: clock::unix_ms() };
+        if request.is_stand_in(&response) && self.has_recent_deployment(&request.site) {
+            // Whatever its lifetime, it would replace the file that nodes keep for open pages.
+            let storable = Err(NotStorable::StandIn);
+            return Ok(ClassifiedResponse { response, times, position, storable, sharing: None });
+        }
+        Ok(request.classify(response, times, position))
     }
 
     /// Whether the response to a request is known to be for that request alone.

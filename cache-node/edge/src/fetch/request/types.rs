@@ -88,6 +88,9 @@ pub struct FetchRequest {
     pub(crate) locator: Option<ContentLocator>,
     /// The request only asks for a permission.
     pub(crate) is_probe: bool,
+    /// Its response will count as newer than purges that this node has not received yet. Open connections
+    /// may predate those.
+    pub(crate) needs_new_connection: bool,
     /// The client has no permission yet, and expects one from the response to its own fill.
     pub(crate) skips_probe: bool,
     /// Why this request reads a fallback instead of contacting the origin. Such a request accepts a
@@ -163,6 +166,7 @@ impl FetchRequest {
             authorization: None,
             locator: None,
             is_probe: false,
+            needs_new_connection: false,
             skips_probe: false,
             fallback: None,
             signed_range: None,
@@ -274,6 +278,8 @@ pub struct HitQuery<'a> {
     pub key: ObjectKey,
     /// The client's headers.
     pub headers: &'a HeaderMap,
+    /// Builds the headers that a fill would have.
+    pub build_fill_headers: &'a dyn Fn() -> HeaderMap,
     /// The client's `Cache-Control` directives that the site honours.
     pub client: &'a RequestDirectives,
     /// Unix time in milliseconds.

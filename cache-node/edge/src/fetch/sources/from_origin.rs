@@ -114,10 +114,12 @@ impl OriginFill<'_> {
                 extra.insert(name, condition.clone());
             }
         }
+        let lease_position = self.job.lease.map_or(0, |lease| lease.fence_position);
+        self.job.request.needs_new_connection =
+            lease_position > self.job.inner.directory.fence_position();
         let answer = self.job.fetch_for_fill(extra).await?;
         // Only later fences cover the response: every fence known to this node or to the lease's
         // grantor predates the origin request.
-        let lease_position = self.job.lease.map_or(0, |lease| lease.fence_position);
         Ok(ClassifiedResponse { position: answer.position.max(lease_position), ..answer })
     }
 

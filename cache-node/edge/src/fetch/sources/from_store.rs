@@ -17,7 +17,6 @@ use shoal_http::caching::{parts, vary};
 use shoal_http::config::options::SetCookie;
 use shoal_http::keys::key::keys_of_all_versions;
 use shoal_http::keys::{label, tags};
-use shoal_http::message::hop;
 use shoal_http::rewrite::follow::ContentSource;
 use shoal_http::rights;
 use shoal_http::site::may_be_anonymous;
@@ -35,7 +34,7 @@ use crate::fetch::{FetchParts, Fetcher, FetcherState, Hit};
 
 /// Maximum keys tried for one memory lookup: the URL's key, its variant's key, and further ones if
 /// the response's `Vary` has changed.
-const VARIANTS_MAX: u32 = 4;
+pub(crate) const VARIANTS_MAX: u32 = 4;
 
 /// The result of looking a request up in the local store.
 pub(crate) enum LocalLookup {
@@ -69,7 +68,11 @@ impl Fetcher {
                 if !answers || head.header("vary").is_none() {
                     return answers;
                 }
-                let headers = filled.get_or_insert_with(|| hop::fill_headers(query.headers));
+                let headers = filled.get_or_insert_with(|| {
+                    let mut sent = (query.build_fill_headers)();
+                    query.site.request_headers.apply(&mut sent);
+                    sent
+                });
                 let selected = vary::selects(head, secret, headers);
                 if !selected {
                     variant.set(vary::key(secret, &query.key, head, headers));
@@ -194,7 +197,7 @@ impl FetcherState {
         other: &ObjectHead,
         request: &FetchRequest,
     ) -> Option<ObjectKey> {
-        vary::key(&self.secret, url, other, &request.headers)
+        vary::key(&self.secret, url, other, &vary::as_sent(&request.site, &request.headers))
             .filter(|variant| *variant != request.key)
     }
 
@@ -226,7 +229,8 @@ impl FetcherState {
                 || request.credentials().has_authorization()
                 || request.fills_as_site()
                 || site.identity.is_signed(request.own_target()));
-        let mut headers = vary::marked(headers, &self.secret, &request.headers);
+        let mut headers =
+            vary::marked(headers, &self.secret, &vary::as_sent(site, &request.headers));
         headers.extend(is_for_login.then(rights::headers::build_login_mark));
         mark_guest_document(&mut headers, &request.credentials());
         headers.extend(find_source_mark(site, &headers, source));

@@ -46,7 +46,7 @@ use crate::metrics::ResponseSource;
 use crate::store::StoredObject;
 
 /// How long a client waits for a manifest that its request can do without.
-pub(super) const OPTIONAL_MANIFEST_WAIT: Duration = Duration::from_secs(2);
+pub(crate) const OPTIONAL_MANIFEST_WAIT: Duration = Duration::from_secs(2);
 /// Most holders that get a validated manifest, besides the owner. Others fetch it when they need it.
 const RENEWED_HOLDERS_MAX: usize = 2;
 

@@ -26,6 +26,19 @@ use crate::trace;
 /// Tells the origin that it may send `Surrogate-Control`.
 const SURROGATE_CAPABILITY: HeaderName = HeaderName::from_static("surrogate-capability");
 
+/// Which connections a request may take. A head without this extension may take any.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reuse {
+    Pooled,
+    Fresh,
+}
+
+impl Reuse {
+    pub(crate) fn from_head(head: &Request<()>) -> Self {
+        head.extensions().get().copied().unwrap_or(Self::Pooled)
+    }
+}
+
 impl OriginRequest {
     /// Whether this node requests gzip for itself, and decodes the response.
     pub(crate) fn requests_gzip(&self, site: &Site) -> bool {
@@ -93,6 +106,9 @@ pub(crate) fn build_head(
     let mut head = Request::new(());
     if let Some(sender) = request.sender {
         head.extensions_mut().insert(sender);
+    }
+    if request.needs_new_connection {
+        head.extensions_mut().insert(Reuse::Fresh);
     }
     *head.method_mut() = request.method.clone();
     *head.uri_mut() = uri.build().map_err(unusable)?;

@@ -49,6 +49,7 @@ impl OriginRequest {
             confirmed: self.confirmed,
             is_probe: self.is_probe,
             is_as_guest: self.is_as_guest,
+            needs_new_connection: self.needs_new_connection,
             policy: Arc::clone(&self.policy),
             priority: self.priority.clone(),
         }

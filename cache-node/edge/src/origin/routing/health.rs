@@ -18,8 +18,7 @@ use shoal_proto::limits::SITES_MAX;
 use crate::clock;
 use crate::current::Current;
 use crate::origin::message::body::SendBody;
-use crate::origin::message::head;
-use crate::origin::transport::http1::Reuse;
+use crate::origin::message::head::{self, Reuse};
 use crate::origin::{Destination, OriginClient, OriginRequest};
 
 /// Interval at which due health checks are started, in milliseconds.

@@ -11,7 +11,7 @@ use http::header::PROXY_AUTHORIZATION;
 use http::{Request, Response};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use hyper_util::client::legacy::connect::capture_connection;
+use hyper_util::client::legacy::connect::{CaptureConnection, capture_connection};
 use hyper_util::client::legacy::{Builder, Client};
 use hyper_util::rt::TokioTimer;
 use parking_lot::Mutex;
@@ -25,6 +25,7 @@ use super::tracked::ConnectionState;
 use crate::generations::Generations;
 use crate::origin::message::body::{ReceivedBody, SendBody};
 use crate::origin::message::failure::{SendFailure, sleep_in_steps, wait_for_head};
+use crate::origin::message::head::Reuse;
 use crate::origin::{IDLE_MS, OriginClient};
 use crate::tasks::Tasks;
 
@@ -50,13 +51,6 @@ pub(crate) struct Http1 {
     handshakes: Mutex<Generations<ClientConnectionId, Pool, HANDSHAKES_MAX>>,
     builder: Builder,
     decoding: OriginConnector,
-}
-
-/// Which connections a request may take.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Reuse {
-    Pooled,
-    Fresh,
 }
 
 impl Http1 {
@@ -139,11 +133,7 @@ impl OriginClient {
         {
             pools.http1.handshakes.lock().insert(sender, client.clone());
         }
-        let mut extras = http::Extensions::new();
-        if let Some(connected) = &*captured.connection_metadata() {
-            connected.get_extras(&mut extras);
-        }
-        let facts = extras.remove::<Arc<ConnectionState>>().unwrap_or_default();
+        let facts = inspect_connection(&captured);
         facts.answered.fetch_or(answered.is_ok(), Ordering::Relaxed);
         if let (Some(proxy), Ok(response)) = (proxy, &answered) {
             proxy::check_response(proxy, response.status(), response.headers())
@@ -159,6 +149,18 @@ impl OriginClient {
             }
         })
     }
+}
+
+/// The state of a request's connection. An expired connection ends with this response.
+fn inspect_connection(captured: &CaptureConnection) -> Arc<ConnectionState> {
+    let Some(connected) = &*captured.connection_metadata() else { return Arc::default() };
+    let mut extras = http::Extensions::new();
+    connected.get_extras(&mut extras);
+    let state = extras.remove::<Arc<ConnectionState>>().unwrap_or_default();
+    if state.is_expired() {
+        connected.poison();
+    }
+    state
 }
 
 /// Converts a hyper body into the protocol-independent body type.

@@ -1,5 +1,5 @@
 //! Tracks the state of each origin connection: whether its close raced with a request, whether
-//! bytes arrive, and whether a response head has malformed framing.
+//! bytes arrive, whether a response head has malformed framing, and whether it is too old for reuse.
 //!
 //! Origins close idle connections, sometimes just as a request is written. That request was never
 //! read, so it can be retried. If an origin reads a request and then closes, a retry would be a
@@ -11,6 +11,7 @@
 //!   before that byte arrived.
 
 use std::io::{self, ErrorKind, IoSlice};
+use std::ops::Range;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -40,12 +41,17 @@ const READ_BYTES_MAX: usize = 32 * 1024;
 /// How long a reset may take beyond a round trip.
 const RESET_WAIT: Duration = Duration::from_millis(10);
 
+/// How long a connection takes new requests, in milliseconds. Servers that join an origin get their share
+/// after this time. Each connection draws its own limit, so that they are not all replaced at once.
+const AGE_MS: Range<u64> = 10_000..20_000;
+
 /// The observed state of one connection.
 #[derive(Debug, Default)]
 pub(crate) struct ConnectionState {
     /// How long the connection's handshake took.
     pub(crate) round_trip: Duration,
     pub(crate) is_http2: bool,
+    expires_at: Option<Instant>,
     /// Whether a response head has arrived: from then on, the connection is reused.
     pub(crate) answered: AtomicBool,
     /// Whether a malformed header line about the length of a body has arrived.
@@ -68,6 +74,11 @@ enum CloseKind {
 impl ConnectionState {
     pub(crate) fn reads(&self) -> u64 {
         self.reads.load(Ordering::Relaxed)
+    }
+
+    /// Whether the connection should take no further request.
+    pub(crate) fn is_expired(&self) -> bool {
+        self.expires_at.is_some_and(|at| clock::monotonic() >= at)
     }
 
     /// Whether the connection was used before, and nothing has arrived since a request was written.
@@ -129,9 +140,16 @@ impl TrackedConnection {
     pub(crate) fn new(socket: Socket, round_trip: Duration, mark: Option<RawTargetMark>) -> Self {
         let is_http2 = chose_http2(&socket);
         let wait = (round_trip * 2 + RESET_WAIT).min(ROUND_TRIP_MAX);
+        let jitter_ms = clock::random_u64().unwrap_or(0) % (AGE_MS.end - AGE_MS.start);
+        let expires_at = Some(clock::monotonic() + Duration::from_millis(AGE_MS.start + jitter_ms));
         Self {
             socket,
-            state: Arc::new(ConnectionState { round_trip, is_http2, ..ConnectionState::default() }),
+            state: Arc::new(ConnectionState {
+                round_trip,
+                is_http2,
+                expires_at,
+                ..ConnectionState::default()
+            }),
             ends_at_proxy: false,
             heads: FramingScanner::default(),
             targets: TargetDecoder::new(mark),

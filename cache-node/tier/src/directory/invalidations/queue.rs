@@ -195,7 +195,10 @@ impl InvalidationQueue {
 
 fn find_site(rule: FenceRule) -> Option<String> {
     match rule.matcher {
-        Matcher::Site(site) | Matcher::Prefix(site, _) | Matcher::Tag(site, _) => Some(site),
+        Matcher::Site(site)
+        | Matcher::Prefix(site, _)
+        | Matcher::Tag(site, _)
+        | Matcher::Deployment(site, _) => Some(site),
         Matcher::Key(_) => None,
     }
 }

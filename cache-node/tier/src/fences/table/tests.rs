@@ -65,7 +65,8 @@ fn what_a_purged_pin_has_from_a_lost_tier_is_gone() {
 fn an_unreadable_fence_covers_all_older_objects_until_the_next_pass() {
     let mut table = FenceTable::after_pass(0);
     let unreadable = v1::fence_matcher::Matcher::Key(vec![1; 4].into());
-    let matcher = Some(v1::FenceMatcher { matcher: Some(unreadable), soft: false });
+    let matcher =
+        Some(v1::FenceMatcher { matcher: Some(unreadable), soft: false, deployed_at_s: 0 });
     table.add(&v1::Fence { position: 3, matcher });
     let k = key(1);
     assert_eq!(table.verdict(&subject(&k, 2)), FenceVerdict::Gone);

@@ -21,6 +21,7 @@
 //! Numbers are big-endian, so that keys sort numerically.
 
 use shoal_proto::id::OBJECT_REF_BYTES;
+use shoal_proto::limits::NAME_BYTES_MAX;
 use shoal_proto::{NodeId, ObjectKey, ObjectRef};
 
 use super::slot_list::Slot;
@@ -154,6 +155,10 @@ impl FenceEntry {
             Matcher::Site(site) => (b's', site.as_bytes().to_vec()),
             Matcher::Prefix(site, of) => (b'p', label(of, site)),
             Matcher::Tag(site, of) => (b't', label(of, site)),
+            // Release 0.4 reads a site whose name is too long, and its nodes then purge everything older.
+            Matcher::Deployment(site, at_s) => {
+                (b's', format!("{site}{at_s:0NAME_BYTES_MAX$}").into_bytes())
+            }
         };
         [vec![if *soft { tag - SOFT } else { tag }], rest].concat()
     }
@@ -173,6 +178,10 @@ impl FenceEntry {
         };
         let matcher = match tag.to_ascii_lowercase() {
             b'k' => Matcher::Key(ObjectKey::try_from(rest).ok()?),
+            b's' if rest.len() > NAME_BYTES_MAX => {
+                let (site, at_s) = rest.split_last_chunk::<NAME_BYTES_MAX>()?;
+                Matcher::Deployment(text(site)?, text(at_s)?.parse().ok()?)
+            }
             b's' => Matcher::Site(text(rest)?),
             b'p' => label(rest).map(|(site, of)| Matcher::Prefix(site, of))?,
             b't' => label(rest).map(|(site, of)| Matcher::Tag(site, of))?,
@@ -207,6 +216,7 @@ mod tests {
         let matchers = [
             Matcher::Key(ObjectKey::new([1; 32])),
             Matcher::Site(site()),
+            Matcher::Deployment(site(), 1_800_000_000),
             Matcher::Prefix(site(), 1),
             Matcher::Tag(site(), u64::MAX),
         ];

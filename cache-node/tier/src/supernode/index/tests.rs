@@ -109,11 +109,19 @@ fn cleanup_commands(index: &Index) -> Vec<Command> {
 }
 
 fn fence_key(k: u8) -> Command {
-    Command::Fence(v1::FenceMatcher { matcher: Some(Matcher::Key(key(k).to_wire())), soft: false })
+    Command::Fence(v1::FenceMatcher {
+        matcher: Some(Matcher::Key(key(k).to_wire())),
+        soft: false,
+        deployed_at_s: 0,
+    })
 }
 
 fn fence_site(site: &str) -> Command {
-    Command::Fence(v1::FenceMatcher { matcher: Some(Matcher::Site(site.into())), soft: false })
+    Command::Fence(v1::FenceMatcher {
+        matcher: Some(Matcher::Site(site.into())),
+        soft: false,
+        deployed_at_s: 0,
+    })
 }
 
 fn change_sites(base: u64, put: &[&str], drop: &[&str]) -> Command {

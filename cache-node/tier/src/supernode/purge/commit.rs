@@ -10,7 +10,10 @@ use shoal_proto::{ErrorKind, RpcError};
 use super::super::SuperNode;
 use super::super::environment::SuperNodeEnv;
 use super::{deliver, witnessed};
-use crate::fences::FenceRule;
+use crate::fences::{FenceRule, Matcher};
+use crate::membership::Member;
+
+const RELEASES_WITHOUT_DEPLOYMENTS: [&str; 4] = ["0.1.", "0.2.", "0.3.", "0.4."];
 
 impl SuperNode {
     /// Commits a fence for a call that this super-node has received, and waits at most `wait_ms` for the members.
@@ -19,6 +22,21 @@ impl SuperNode {
     /// When the fence could not be committed in time.
     pub async fn commit_fence(&self, fenced: &FenceRule, wait_ms: u32) -> Result<(), RpcError> {
         purge(self, fenced, wait_ms).await.map(drop)
+    }
+}
+
+/// PURE. Makes a deployment a plain purge of its site while a member may run release 0.4 or earlier. A replica
+/// of that release would record it as one, and then differ from the others. Any member may become a replica.
+fn fit_to_members(fenced: &FenceRule, members: impl FnOnce() -> Vec<Member>) -> FenceRule {
+    let is_earlier = |member: &Member| {
+        (member.up || member.voter || !member.caches())
+            && RELEASES_WITHOUT_DEPLOYMENTS.iter().any(|it| member.version.starts_with(it))
+    };
+    match &fenced.matcher {
+        Matcher::Deployment(site, _) if members().iter().any(is_earlier) => {
+            FenceRule { matcher: Matcher::Site(site.clone()), soft: false }
+        }
+        _ => fenced.clone(),
     }
 }
 
@@ -33,6 +51,7 @@ pub(in super::super) async fn purge(
     fenced: &FenceRule,
     wait_ms: u32,
 ) -> Result<v1::PurgeReply, RpcError> {
+    let fenced = &fit_to_members(fenced, || env.current_view().members.to_vec());
     let outcome = env.commit(Command::Fence(fenced.into())).await?;
     if outcome.reply.refused {
         return Err(RpcError::new(ErrorKind::Invalid, "the matcher exceeds a limit"));

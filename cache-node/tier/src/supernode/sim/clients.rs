@@ -181,7 +181,7 @@ pub(super) async fn purge_once(world: &Arc<SimWorld>, number: u64, rng: &mut Sim
     let Some(route) = random_route(world, WRITERS + 80 + number, rng) else { return false };
     let description = format!("{matcher:?}, soft {soft}");
     let call = move |node: Arc<SimSuperNode>| {
-        node.purge(v1::FenceMatcher { matcher: Some(matcher.clone()), soft })
+        node.purge(v1::FenceMatcher { matcher: Some(matcher.clone()), soft, deployed_at_s: 0 })
     };
     let result = world.call_super_node(route, PURGE_TIMEOUT_MS, call).await;
     let returned = result.map(|_| now_us());

@@ -56,7 +56,7 @@ impl SimFaultInjector {
         for key in 0..self.world.plan.keys {
             for node in &nodes {
                 let matcher = Some(Matcher::Key(object_key(key).to_wire()));
-                let fence = v1::FenceMatcher { matcher, soft: false };
+                let fence = v1::FenceMatcher { matcher, soft: false, deployed_at_s: 0 };
                 let purge = move |home: Arc<SimSuperNode>| home.purge(fence.clone());
                 let home = node.homes(key).first().copied().unwrap_or(host);
                 let purged = self.world.call_super_node((node.id, home), PURGE_MS, purge).await;

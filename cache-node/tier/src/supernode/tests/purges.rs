@@ -18,7 +18,11 @@ pub(super) async fn purge_site(
     node_id: u64,
     site: &str,
 ) -> v1::PurgeReply {
-    let matcher = Some(FenceMatcher { matcher: Some(Matcher::Site(site.into())), soft: false });
+    let matcher = Some(FenceMatcher {
+        matcher: Some(Matcher::Site(site.into())),
+        soft: false,
+        deployed_at_s: 0,
+    });
     client.purge(v1::PurgeRequest { matcher, node_id, wait_ms: 0 }).await.unwrap().into_inner()
 }
 

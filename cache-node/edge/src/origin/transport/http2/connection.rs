@@ -118,11 +118,13 @@ impl Http2Connection {
         self.requests.current_max_send_streams().clamp(1, STREAMS_MAX)
     }
 
-    /// Whether the connection accepts more requests: the origin has not sent a GOAWAY.
+    /// Whether the connection accepts more requests: it is young, and the origin has not sent a GOAWAY.
     pub(super) fn is_open(&self) -> bool {
         let mut cx = Context::from_waker(Waker::noop());
         let ready = self.requests.clone().poll_ready(&mut cx);
-        !self.retired.load(Ordering::Relaxed) && !matches!(ready, Poll::Ready(Err(_)))
+        !self.retired.load(Ordering::Relaxed)
+            && !self.state.is_expired()
+            && !matches!(ready, Poll::Ready(Err(_)))
     }
 
     /// Returns a sender for one request.

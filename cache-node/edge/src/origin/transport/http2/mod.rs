@@ -38,6 +38,7 @@ use super::connect::OriginConnector;
 use crate::clock;
 use crate::origin::message::body::{ReceivedBody, SendBody};
 use crate::origin::message::failure::{SendFailure, with_connect_timeout};
+use crate::origin::message::head::Reuse;
 use crate::tasks::Tasks;
 use exchange::exchange;
 use pool::Http2Pool;
@@ -90,7 +91,10 @@ impl Http2 {
         head: Request<()>,
         mut body: SendBody,
     ) -> Result<Http2Outcome, SendFailure> {
-        let pool = self.pool(head.uri());
+        let pool = match Reuse::from_head(&head) {
+            Reuse::Pooled => self.pool(head.uri()),
+            Reuse::Fresh => Arc::default(),
+        };
         let begun = clock::monotonic();
         body.keep(KEPT_BYTES_MAX);
         let mut tries = 1;

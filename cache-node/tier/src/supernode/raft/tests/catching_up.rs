@@ -33,6 +33,7 @@ fn large(index: u64, bytes: usize) -> RaftEntry {
     let matcher = v1::FenceMatcher {
         matcher: Some(v1::fence_matcher::Matcher::Site("x".repeat(bytes))),
         soft: false,
+        deployed_at_s: 0,
     };
     let command = v1::Command { command: Some(v1::command::Command::Fence(matcher)) };
     let payload = EntryPayload::Normal(EntryCommands(v1::CommandBatch { commands: vec![command] }));
