@@ -88,6 +88,20 @@ async fn three_processes_report_as_one() {
     assert_eq!(kinds(&report), kinds(&alone));
     let keys = |report: &Value| report.as_object().unwrap().keys().cloned().collect::<Vec<_>>();
     assert_eq!(keys(&report), keys(&alone), "the keys are those of a single run");
+
+    (1..=3).for_each(|number| rewrite_as_0_4(&folder.join(format!("{number}.sums"))));
+    let earlier = loadtest(&merge_command(folder, &[3, 1, 2])).await;
+    assert_eq!(earlier.code, 0, "{earlier:?}");
+    assert_eq!(earlier.json()["requests"]["verified"], report["requests"]["verified"]);
+}
+
+fn rewrite_as_0_4(file: &Path) {
+    let mut sums: Value = serde_json::from_slice(&fs::read(file).unwrap()).unwrap();
+    sums["sums_version"] = 3.into();
+    for key in ["with_content", "content_bytes", "sized", "unlike_log", "time_to_failure"] {
+        sums["recorder"].as_object_mut().unwrap().remove(key).unwrap();
+    }
+    fs::write(file, sums.to_string()).unwrap();
 }
 
 #[tokio::test]

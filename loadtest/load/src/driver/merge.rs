@@ -15,14 +15,21 @@ use crate::scenario::{EdgeUrl, RunScenario, load::Share, outputs::OutputArgs, ru
 
 /// Format version of `--sums` files. Increment it when older files can no longer be read.
 pub const SUMS_VERSION: u32 = 4;
+/// The format of release 0.4, which counted every verified response as content.
+const SUMS_VERSION_OF_0_4: u32 = 3;
 /// Maximum size of a `--sums` file.
 const SUMS_MAX_BYTES: u64 = 512 << 20;
 
 /// Reads the outcome that a process wrote, and the scenario of its run.
 fn read(path: &Path) -> Result<(RunScenario, LoadOutcome)> {
     let read = || -> Result<_> {
-        let outcome: LoadOutcome =
+        let mut outcome: LoadOutcome =
             serde_json::from_slice(&input::read_bytes(path, SUMS_MAX_BYTES)?)?;
+        if outcome.sums_version == SUMS_VERSION_OF_0_4 {
+            outcome.sums_version = SUMS_VERSION;
+            outcome.recorder.with_content = outcome.recorder.verified;
+            outcome.recorder.content_bytes = outcome.recorder.received_bytes;
+        }
         let version = outcome.sums_version;
         ensure!(version == SUMS_VERSION, "its format version is {version}, not {SUMS_VERSION}");
         let scenario = RunScenario::from_flags(outcome.words.iter()).map_err(anyhow::Error::msg)?;
