@@ -51,6 +51,7 @@ mod index;
 mod labels;
 mod machine;
 mod miss_curve;
+mod overload;
 mod pins;
 mod registry;
 mod sites;
@@ -70,6 +71,7 @@ pub use labels::{
 };
 pub use machine::{CertificateMetrics, DiskMetrics, MemberMetrics};
 pub use miss_curve::{CURVE_PERCENTS, MissCurveMetrics};
+pub use overload::{OverloadCause, PerOverloadCause};
 pub use pins::PinMetrics;
 pub use registry::Metrics;
 pub use sites::{FindingLabels, SiteCounters, SiteMetrics};
@@ -228,6 +230,8 @@ metrics! {
         /// Requests that Shoal did not send to an origin, by the limit that refused them: `node`, `budget` or `pause`.
         limited_by_node = "node", limited_by_budget = "budget", limited_by_pause = "pause": IntCounter =
             counters("shoal_origin_limited_total", "limit");
+        /// Requests that the node refused for lack of `cpu` or `memory`. Their clients got a fallback or a 503.
+        overload_refusals: PerOverloadCause = counters("shoal_overload_refusals_total", "cause");
     } and {
         sites: Option<SiteMetrics>,
         site: Option<Arc<SiteCounters>>,

@@ -69,7 +69,7 @@ pub use transport::connect::OriginSetupError;
 pub use upgrade::{Duplex, UpgradeOutcome};
 
 use crate::clock;
-use crate::metrics::OriginMetrics;
+use crate::metrics::{OriginMetrics, OverloadCause};
 use crate::tasks::Tasks;
 use budget::SiteBudgets;
 use login::{Logins, NodeIdentities};
@@ -414,6 +414,9 @@ pub enum OriginLimit {
     /// All clients left while the request waited.
     #[error("all clients left while it waited for the site's budget")]
     Abandoned,
+    /// This node's own capacity.
+    #[error("this node lacks {}; add nodes, or give them more", .0.name())]
+    Overload(OverloadCause),
 }
 
 impl OriginLimit {
@@ -423,6 +426,7 @@ impl OriginLimit {
             Self::Node => "node request limit reached",
             Self::Budget | Self::Abandoned => "origin budget exhausted",
             Self::Pause => "origin paused",
+            Self::Overload(_) => "node overloaded",
         }
     }
 }

@@ -12,6 +12,7 @@ use shoal_http::site::Site;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::{OriginClient, OriginError, OriginLimit, Result};
+use crate::metrics::OverloadCause;
 
 /// Maximum open requests per site. Equals the edge's default connection limit.
 const OPEN_MAX: usize = 16_384;
@@ -73,12 +74,18 @@ impl OriginClient {
         slots.clone()
     }
 
+    /// Counts a request for which this node has no capacity, and returns its error.
+    pub(crate) fn refuse_overloaded(&self, cause: OverloadCause) -> OriginError {
+        self.refuse(OriginLimit::Overload(cause), 0)
+    }
+
     /// Counts a request that `limit` keeps from being sent, and returns its error.
     pub(crate) fn refuse(&self, limit: OriginLimit, retry_ms: u64) -> OriginError {
         match limit {
             OriginLimit::Node => self.metrics.limited_by_node.inc(),
             OriginLimit::Budget => self.metrics.limited_by_budget.inc(),
             OriginLimit::Pause => self.metrics.limited_by_pause.inc(),
+            OriginLimit::Overload(cause) => self.metrics.overload_refusals.get(cause).inc(),
             OriginLimit::Abandoned => {}
         }
         OriginError::Limited { limit, retry_after_s: retry_ms.div_ceil(1_000).max(1) }

@@ -111,6 +111,8 @@ causes! {
         "Provide the site's secret on every node. The node's log has the error.";
     ORIGIN_LIMIT = "origin_limit", Errors, "A budget, pause or node limit refuses the requests",
         "Raise the site's budget or add nodes. A response's Cache-Status names the limit.";
+    NODE_OVERLOAD = "node_overload", Errors, "Nodes are overloaded, and refuse the requests",
+        "Add nodes, or give them more CPU or memory. If one client floods the site, set its limits.";
     NODE_ERROR = "node_error", Errors, "Nodes generate the errors",
         "Read the reason in a response's Cache-Status, and the node's log.";
 

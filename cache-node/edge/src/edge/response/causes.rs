@@ -58,6 +58,7 @@ impl RecentEvents {
 /// The cause of the error that a node generates for a failed fetch.
 pub(super) fn classify_failure(error: &FetchError) -> Option<&'static SiteCause> {
     match error {
+        _ if error.is_overload() => Some(causes::NODE_OVERLOAD),
         FetchError::Origin(OriginError::Unreachable { .. }) => Some(causes::ORIGIN_UNREACHABLE),
         FetchError::Origin(OriginError::Timeout { .. }) => Some(causes::ORIGIN_TIMEOUT),
         FetchError::Origin(OriginError::Credentials { .. }) => Some(causes::SITE_CREDENTIALS),

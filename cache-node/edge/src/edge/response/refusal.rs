@@ -9,8 +9,9 @@ use shoal_http::site::Site;
 use shoal_http::upstream::denials::describe_denial;
 
 use super::respond::Reply;
+use crate::edge::Edge;
 use crate::edge::request::admission::Refusal;
-use crate::metrics::{ClientLimit, EdgeMetrics};
+use crate::metrics::{ClientLimit, EdgeMetrics, OverloadCause};
 use crate::signed_url::SignatureFault;
 
 impl Refusal {
@@ -51,6 +52,13 @@ impl Refusal {
         };
         reply.response.headers_mut().extend(header);
         reply
+    }
+}
+
+impl Reply {
+    /// Counts and refuses a request for which this node has no capacity, and that has no fallback.
+    pub(crate) fn overloaded(edge: &Edge, site: &Site, cause: OverloadCause) -> Self {
+        Self::failed(site, &edge.fetcher.origin().refuse_overloaded(cause).into(), "bypass")
     }
 }
 

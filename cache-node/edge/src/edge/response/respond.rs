@@ -136,7 +136,8 @@ impl Reply {
 
     /// The error response for a request that neither the cache nor the origin could serve.
     pub(crate) fn failed(site: &Site, error: &FetchError, forwarded: ForwardReason) -> Self {
-        if !matches!(error, FetchError::NotCached) {
+        // An overloaded node has no time for a line per request.
+        if !matches!(error, FetchError::NotCached) && !error.is_overload() {
             tracing::info!(site = site.name(), %error, "a request failed");
         }
         let (status, detail) = match error {

@@ -23,7 +23,7 @@ pub use crate::origin::{
 use super::grant::Authorization;
 use super::miss_gate::MissGate;
 use super::own_url::OwnUrl;
-use crate::origin::{OriginError, PrioritySource, RequestPriority};
+use crate::origin::{OriginError, OriginLimit, PrioritySource, RequestPriority};
 
 /// Maximum store lookups and flight waits per request, across all variants and versions, before it
 /// is passed to the origin.
@@ -327,6 +327,11 @@ pub enum FetchError {
 }
 
 impl FetchError {
+    /// Whether this node has refused the request for lack of capacity.
+    pub(crate) fn is_overload(&self) -> bool {
+        matches!(self, Self::Origin(OriginError::Limited { limit: OriginLimit::Overload(_), .. }))
+    }
+
     /// Whether a further request to the origin would only double the client's wait.
     pub(crate) fn would_repeat_wait(&self) -> bool {
         matches!(self, Self::Origin(OriginError::Timeout { .. } | OriginError::Limited { .. }))

@@ -91,11 +91,13 @@ impl FlightJob {
         let reason = match error {
             // The origin is up, and may have the right bytes for the clients of other nodes.
             FetchError::OtherVersion { .. } => Reason::Gone,
+            // Other nodes may have the capacity that this one lacks.
+            _ if error.is_overload() => Reason::Gone,
             FetchError::Origin(OriginError::Timeout { .. }) => Reason::Timeout,
             FetchError::Origin(OriginError::Limited { .. }) => Reason::Limited,
             _ => Reason::Origin,
         };
-        if reason != Reason::Gone
+        if !matches!(error, FetchError::OtherVersion { .. })
             && let Some(end) = self.end_with_stale(OriginFailure::Unreachable, &message)
         {
             return end;

@@ -54,7 +54,11 @@ impl Validity {
     fn is_origin_failure(&self) -> bool {
         match self {
             Self::Changed(answer) => resume::is_transient(answer.response.status),
-            Self::Unknown(error) => matches!(error, FetchError::Origin(_)) && !error.is_abandoned(),
+            Self::Unknown(error) => {
+                matches!(error, FetchError::Origin(_))
+                    && !error.is_abandoned()
+                    && !error.is_overload()
+            }
             Self::Current(_) | Self::Assumed => false,
         }
     }
