@@ -20,6 +20,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use shoal_proto::limits::{CONNECT_DEADLINE_MS, RPC_MESSAGE_BYTES_MAX};
 use shoal_proto::{ErrorKind, RpcError};
+use tokio::runtime::Handle;
 use tonic::transport::server::Router;
 use tonic::transport::{Endpoint, Server};
 use tonic::{Request, Response, Status};
@@ -33,10 +34,13 @@ pub use record::Channel;
 pub use refusals::RefusalRecorder;
 pub use unbuffered::{UnbufferedStream, respond_unbuffered};
 
-use crate::tls::{Security, claims_name};
+use crate::tasks::Tasks;
+use crate::tls::{HTTP2, Security, claims_name};
 use connector::{ChannelConnector, parse_expected_name};
 use record::{RecordingLayer, Side};
 
+/// The ALPN name of gRPC for control calls. A member that does not know it selects `h2`.
+const CONTROL: &[u8] = b"shoal-control/1";
 /// Flow-control window of a stream, in bytes.
 const STREAM_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
 /// Flow-control window of a connection, in bytes.
@@ -58,6 +62,8 @@ pub const MESSAGE_BYTES_MAX: usize = RPC_MESSAGE_BYTES_MAX;
 pub struct Channels {
     security: Security,
     open: Arc<Mutex<ChannelCache>>,
+    /// The runtime of the connections, if they are for control calls.
+    control: Option<Handle>,
 }
 
 /// Channels by address and name, all opened with the same identity.
@@ -70,7 +76,14 @@ struct ChannelCache {
 impl Channels {
     /// Creates an empty cache of channels.
     pub fn new(security: Security) -> Self {
-        Self { security, open: Arc::default() }
+        Self { security, open: Arc::default(), control: None }
+    }
+
+    /// Creates channels for calls that must not wait behind requests. If `tasks` has a control runtime,
+    /// they have connections of their own, which both members serve on such a runtime.
+    pub fn for_control(&self, tasks: &Tasks) -> Self {
+        let Some(runtime) = tasks.control_runtime() else { return self.clone() };
+        Self { control: Some(runtime.clone()), ..Self::new(self.security.clone()) }
     }
 
     /// How these connections are secured.
@@ -125,9 +138,11 @@ impl Channels {
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .max_frame_size(FRAME_BYTES_MAX)
             .http2_max_header_list_size(16 * 1024);
+        let _entered = self.control.as_ref().map(Handle::enter);
         let Security::Mutual(identity) = &self.security else { return Ok(endpoint.connect_lazy()) };
-        let connector =
-            ChannelConnector { identity: identity.clone(), expected: parse_expected_name(name)? };
+        let protocols: &[&[u8]] = if self.control.is_some() { &[CONTROL, HTTP2] } else { &[HTTP2] };
+        let expected = parse_expected_name(name)?;
+        let connector = ChannelConnector { identity: identity.clone(), expected, protocols };
         Ok(tonic::transport::Channel::new(connector, endpoint))
     }
 }

@@ -6,6 +6,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
+use tokio::runtime::{Handle, Runtime};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -17,6 +18,40 @@ use crate::clock;
 pub struct Tasks {
     tracker: TaskTracker,
     stop: CancellationToken,
+    /// Where the tasks run; by default on the runtime of their caller.
+    runtime: Option<Handle>,
+    /// Where the tasks of [`Tasks::for_control`] run.
+    control: Option<Handle>,
+}
+
+/// Threads for what keeps a member in its cluster: sessions, votes and the Raft log. No request runs
+/// there, so a busy node is not taken for a lost one. Dropping it ends its tasks.
+#[derive(Debug)]
+pub struct ControlRuntime(Option<Runtime>);
+
+impl ControlRuntime {
+    /// Starts one thread for every four of the calling runtime.
+    ///
+    /// # Errors
+    /// When the operating system cannot start them.
+    pub fn start() -> std::io::Result<Self> {
+        let threads = Handle::current().metrics().num_workers().div_ceil(4);
+        let mut builder = tokio::runtime::Builder::new_multi_thread();
+        builder.worker_threads(threads).thread_name("shoal-control").enable_all();
+        Ok(Self(Some(builder.build()?)))
+    }
+
+    /// Creates an empty group whose [`Tasks::for_control`] uses these threads.
+    pub fn create_group(&self) -> Tasks {
+        Tasks { control: self.0.as_ref().map(|it| it.handle().clone()), ..Tasks::new() }
+    }
+}
+
+impl Drop for ControlRuntime {
+    fn drop(&mut self) {
+        // An ordinary drop blocks, which a task must not.
+        self.0.take().into_iter().for_each(Runtime::shutdown_background);
+    }
 }
 
 /// Background work that did not finish.
@@ -35,12 +70,23 @@ impl Tasks {
 
     /// Creates a child group, which stops with this group and can also be stopped separately.
     pub fn child(&self) -> Self {
-        Self { tracker: self.tracker.clone(), stop: self.stop.child_token() }
+        Self { stop: self.stop.child_token(), ..self.clone() }
+    }
+
+    /// The same group, whose new tasks run on its [`ControlRuntime`] if it has one.
+    pub fn for_control(&self) -> Self {
+        Self { runtime: self.control.clone(), ..self.clone() }
+    }
+
+    /// The group's [`ControlRuntime`], if it has one.
+    pub(crate) fn control_runtime(&self) -> Option<&Handle> {
+        self.control.as_ref()
     }
 
     /// Runs `task` to its end. The task must watch [`Tasks::stopped`] whenever it waits.
     pub fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         let stop = self.stop.clone();
+        let _entered = self.runtime.as_ref().map(Handle::enter);
         self.tracker.spawn(async move {
             if std::panic::AssertUnwindSafe(task).catch_unwind().await.is_err() {
                 tracing::error!(task = name, "task panicked, stopping");
@@ -173,7 +219,7 @@ pub fn start_blocking<T: Send + 'static>(
 /// # Errors
 /// When the work panicked or that runtime is shutting down.
 pub async fn run_on<T: Send + 'static>(
-    runtime: &tokio::runtime::Handle,
+    runtime: &Handle,
     name: &'static str,
     work: impl Future<Output = T> + Send + 'static,
 ) -> Result<T, LostWork> {
@@ -201,6 +247,15 @@ mod tests {
         let inner = tasks.clone();
         tasks.spawn("waits", async move { inner.stopped().await });
         assert!(tasks.shutdown(Duration::from_secs(5)).await);
+    }
+
+    #[tokio::test]
+    async fn control_tasks_run_while_the_callers_thread_is_busy() {
+        let control = ControlRuntime::start().unwrap();
+        let tasks = control.create_group();
+        let (sender, done) = std::sync::mpsc::channel();
+        tasks.for_control().spawn("heartbeat", async move { sender.send(()).unwrap() });
+        done.recv_timeout(Duration::from_secs(30)).unwrap();
     }
 
     #[tokio::test]

@@ -13,6 +13,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::auto::AutoRole;
 use super::figures::NodeCounters;
+use super::groups::{TaskGroups, any_group_stopped, stop_group};
 use super::routes::{self, CacheNodeCalls};
 use super::upkeep::keep_copies;
 use super::{NodeError, RunningMember, certificates, disk, miss_curve, mode, ready};
@@ -41,7 +42,7 @@ use crate::rpc::{self, Channels};
 use crate::site_monitor::SiteMonitor;
 use crate::sites::SiteKeeper;
 use crate::store::{CUT_FROM_BYTES, Sizing, Store, StoreConfig};
-use crate::tasks::Tasks;
+use crate::tasks::{ControlRuntime, Tasks};
 
 /// How long the edge may take to end, after the time that `edge.finish_within` gives to requests.
 const EDGE_GRACE: Duration = Duration::from_secs(10);
@@ -49,15 +50,6 @@ const EDGE_GRACE: Duration = Duration::from_secs(10);
 const TIER_DEADLINE: Duration = Duration::from_secs(15);
 /// How long everything else may take to end.
 const STOP_DEADLINE: Duration = Duration::from_secs(5);
-
-/// The groups of tasks, in the order in which they end.
-#[derive(Default)]
-struct TaskGroups {
-    edge: Tasks,
-    flights: Tasks,
-    tier: Tasks,
-    session: Tasks,
-}
 
 /// The parts of a caching node.
 struct CacheNode {
@@ -83,7 +75,8 @@ pub(super) async fn run(
     edge_listeners: Vec<ClientListener>,
     stop: impl Future<Output = ()>,
 ) -> Result<(), NodeError> {
-    let groups = TaskGroups::default();
+    let control = ControlRuntime::start().map_err(NodeError::Threads)?;
+    let groups = TaskGroups::new(&control);
     let (node, service) = CacheNode::build(running, cache, &groups).await?;
     let lent = service.lent_objects();
     let prefetches = Arc::<PrefetchJobs>::default();
@@ -135,22 +128,6 @@ pub(super) async fn run(
     if died { Err(NodeError::Died) } else { Ok(()) }
 }
 
-async fn stop_group(name: &str, group: &Tasks, deadline: Duration) {
-    if !group.shutdown(deadline).await {
-        tracing::warn!(group = name, "some tasks did not end in time");
-    }
-}
-
-/// Waits until a task fails, which stops its group.
-async fn any_group_stopped(groups: &TaskGroups) {
-    tokio::select! {
-        () = groups.edge.stopped() => {}
-        () = groups.flights.stopped() => {}
-        () = groups.tier.stopped() => {}
-        () = groups.session.stopped() => {}
-    }
-}
-
 impl CacheNode {
     /// Builds all parts. The caller must serve the returned peer service.
     async fn build(
@@ -173,7 +150,8 @@ impl CacheNode {
             transfer: TransferMetrics::new(m)?,
         };
         let NodeCounters { store, transfer, .. } = &counters;
-        let auto = AutoRole::prepare(running, &channels, counters.capacity_mib()).await?;
+        let control = channels.for_control(&groups.tier);
+        let auto = AutoRole::prepare(running, &control, counters.capacity_mib()).await?;
         let following =
             follow_tier(running, cache, &channels, &sites, &counters, auto.clone(), groups);
         let directory = following.await?;

@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `mod` | [`run`]: what both roles share |
 //! | `cache` | a caching node, with its edge |
+//! | `groups` | its groups of tasks |
 //! | `upkeep` | starts the tasks that look after a node's copies |
 //! | `tier` | a super-node |
 //! | `auto` | the super-node inside a node whose role the tier chooses |
@@ -25,6 +26,7 @@ mod capability;
 mod certificates;
 mod disk;
 mod figures;
+mod groups;
 mod miss_curve;
 mod mode;
 mod open_files;
@@ -135,6 +137,9 @@ pub enum NodeError {
     /// Traces cannot be exported.
     #[error(transparent)]
     Otlp(#[from] OtlpError),
+    /// The threads for sessions and votes cannot be started.
+    #[error("cannot start a thread: {0}; raise the limit of processes")]
+    Threads(std::io::Error),
     /// A metric's name is already used.
     #[error(transparent)]
     Metrics(#[from] prometheus::Error),
@@ -364,7 +369,8 @@ impl RunningMember {
     ) {
         let security = &self.config.cluster.security;
         let refusals = self.refusals.clone();
-        let acceptor = rpc::ClusterListener::new(listener, security, lanes, refusals);
+        let acceptor =
+            rpc::ClusterListener::new(listener, security, lanes, refusals).with_control(tasks);
         let facts = facts::service(self.info.name.clone(), self.instance, sites::find_unreadable);
         let router = router.add_service(facts);
         let stopped = tasks.token();

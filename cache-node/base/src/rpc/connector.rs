@@ -18,7 +18,7 @@ use tokio_rustls::client::TlsStream;
 use tonic::ConnectError;
 use tower_service::Service;
 
-use crate::tls::{HTTP2, MemberIdentity, MemberSocket, expected_name};
+use crate::tls::{MemberIdentity, MemberSocket, expected_name};
 
 /// Time limit of a handshake. It includes the wait in the queue of a busy listener.
 const HANDSHAKE_DEADLINE: Duration = Duration::from_secs(30);
@@ -37,6 +37,7 @@ pub(super) fn parse_expected_name(name: &str) -> Result<ServerName<'static>, Rpc
 pub(super) struct ChannelConnector {
     pub(super) identity: Arc<MemberIdentity>,
     pub(super) expected: ServerName<'static>,
+    pub(super) protocols: &'static [&'static [u8]],
 }
 
 impl ChannelConnector {
@@ -47,7 +48,7 @@ impl ChannelConnector {
         tcp.set_connect_timeout(Some(Duration::from_millis(CONNECT_DEADLINE_MS)));
         let socket = tcp.call(uri).await?.into_inner();
         let socket = MemberSocket::new(socket, self.identity.generation());
-        let handshake = self.identity.connector(&[HTTP2]).connect(self.expected, socket);
+        let handshake = self.identity.connector(self.protocols).connect(self.expected, socket);
         let secured = tokio::time::timeout(HANDSHAKE_DEADLINE, handshake).await;
         let mut stream = secured.map_err(io::Error::from)??;
         let (socket, session) = stream.get_mut();

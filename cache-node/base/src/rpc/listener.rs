@@ -2,24 +2,26 @@
 //! lanes. The client selects the protocol during the TLS handshake (RFC 7301).
 //!
 //! Invariants: every client has a certificate of the cluster's CA; the number of handshakes and
-//! lanes and the duration of handshakes are bounded. There are no lanes in plain text.
+//! lanes and the duration of handshakes are bounded. There are no lanes in plain text, and control
+//! calls are then served like any other.
 
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use futures::{StreamExt, TryStreamExt};
 use socket2::SockRef;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, mpsc};
 use tokio_rustls::server::TlsStream;
-use tokio_stream::wrappers::TcpListenerStream;
+use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
 use tokio_util::sync::CancellationToken;
 use tonic::transport::server::TcpIncoming;
 
 use super::lane::{Lane, ServesLanes, enable_keep_alive};
-use super::{MemberRouter, RefusalRecorder};
+use super::{CONTROL, MemberRouter, RefusalRecorder};
 use crate::tasks::{self, Tasks};
 use crate::tls::{CertificateRefusal, HTTP2, MemberIdentity, MemberSocket, Security};
 
@@ -43,6 +45,7 @@ pub struct ClusterListener {
     security: Security,
     lanes: Option<Arc<dyn ServesLanes>>,
     refusals: RefusalRecorder,
+    control: Option<Handle>,
 }
 
 impl ClusterListener {
@@ -53,7 +56,13 @@ impl ClusterListener {
         lanes: Option<Arc<dyn ServesLanes>>,
         refusals: RefusalRecorder,
     ) -> Self {
-        Self { listener, security: security.clone(), lanes, refusals }
+        Self { listener, security: security.clone(), lanes, refusals, control: None }
+    }
+
+    /// Serves the connections for control calls on the control runtime of `tasks`, if it has one.
+    #[must_use]
+    pub fn with_control(self, tasks: &Tasks) -> Self {
+        Self { control: tasks.control_runtime().cloned(), ..self }
     }
 }
 
@@ -67,7 +76,7 @@ pub async fn serve_at(
     stop: CancellationToken,
     grace: Duration,
 ) -> Result<(), tonic::transport::Error> {
-    let ClusterListener { listener, security, lanes, refusals } = cluster_listener;
+    let ClusterListener { listener, security, lanes, refusals, control } = cluster_listener;
     let tasks = Tasks::new();
     let runtime = Handle::current();
     let stopped = stop.clone().cancelled_owned();
@@ -78,7 +87,19 @@ pub async fn serve_at(
             return router.serve_with_incoming_shutdown(incoming, stopped).await;
         };
         let permits = Arc::new(Semaphore::new(LANES_MAX as usize));
+        let (control_queue, control_streams) = mpsc::channel(HANDSHAKES_MAX);
+        let control_queue = control.is_some().then_some(control_queue);
+        let serve_control = router.clone().serve_with_incoming_shutdown(
+            ReceiverStream::new(control_streams).map(Ok::<_, io::Error>),
+            stop.clone().cancelled_owned(),
+        );
+        let serve_control = OptionFuture::from(
+            control
+                .as_ref()
+                .map(|runtime| tasks::run_on(runtime, "control-listener", serve_control)),
+        );
         let acceptor = Acceptor {
+            control_queue,
             member,
             lanes,
             refusals,
@@ -98,7 +119,8 @@ pub async fn serve_at(
             .map(|stream| tasks::run_on(&runtime, "handshake", acceptor.clone().accept(stream)))
             .buffer_unordered(HANDSHAKES_MAX)
             .filter_map(async |stream| stream.ok().flatten().map(Ok::<_, io::Error>));
-        let served = router.serve_with_incoming_shutdown(secured, stopped).await;
+        let (served, _) =
+            tokio::join!(router.serve_with_incoming_shutdown(secured, stopped), serve_control);
         // All permits are free once every lane has sent its last response.
         let _ = permits.acquire_many(LANES_MAX).await;
         served
@@ -119,6 +141,8 @@ fn limit_unsent(stream: &TcpStream) {
 #[derive(Clone)]
 struct Acceptor {
     member: Arc<MemberIdentity>,
+    /// Receives the connections for control calls, if they have a server of their own.
+    control_queue: Option<mpsc::Sender<TlsStream<MemberSocket>>>,
     lanes: Option<Arc<dyn ServesLanes>>,
     refusals: RefusalRecorder,
     /// One per lane.
@@ -135,7 +159,9 @@ impl Acceptor {
         let peer = stream.peer_addr();
         let stream = MemberSocket::new(stream, self.member.generation());
         let of_lanes = self.lanes.as_ref().map_or(&[][..], |lanes| lanes.protocols());
-        let acceptor = self.member.acceptor(&[of_lanes, &[HTTP2]].concat());
+        let of_calls: &[&[u8]] =
+            if self.control_queue.is_some() { &[CONTROL, HTTP2] } else { &[HTTP2] };
+        let acceptor = self.member.acceptor(&[of_lanes, of_calls].concat());
         let deadline = Duration::from_millis(HANDSHAKE_MS);
         let secured = tokio::time::timeout(deadline, acceptor.accept(stream)).await;
         let mut stream = match secured.map_err(io::Error::other).flatten() {
@@ -152,6 +178,10 @@ impl Acceptor {
         };
         let (socket, session) = stream.get_mut();
         socket.follow_ca(&self.member, session);
+        if session.alpn_protocol() == Some(CONTROL) {
+            drop(self.control_queue?.send(stream).await);
+            return None;
+        }
         if !session.alpn_protocol().is_some_and(|agreed| of_lanes.contains(&agreed)) {
             return Some(stream);
         }

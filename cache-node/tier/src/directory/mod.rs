@@ -116,6 +116,8 @@ pub struct Directory {
     config: DirectoryConfig,
     local: NodeHooks,
     pub(crate) channels: Channels,
+    /// For the session and for votes, which must not wait behind requests.
+    control_channels: Channels,
     metrics: DirectoryMetrics,
     view: watch::Sender<ClusterView>,
     changes_known: Mutex<ViewChanges>,
@@ -169,12 +171,14 @@ impl Directory {
     ) -> Arc<Self> {
         let (directory, queues) = Self::new(config, channels.clone(), metrics, local);
         let DirectoryQueues { changes, publications, streams } = queues;
-        let directory = Arc::new(directory);
+        let directory =
+            Arc::new(Self { control_channels: channels.for_control(tasks), ..directory });
+        let control = tasks.for_control();
         let journal = directory.open_journal();
-        tasks.spawn_until_stopped("fence-journal", directory.clone().save_and_confirm(journal));
-        tasks.spawn_until_stopped("peer-lease", directory.clone().keep_peer_lease());
+        control.spawn_until_stopped("fence-journal", directory.clone().save_and_confirm(journal));
+        control.spawn_until_stopped("peer-lease", directory.clone().keep_peer_lease());
         tasks.spawn_until_stopped("saved-view", directory.clone().save_views());
-        tasks.spawn_until_stopped("directory-session", directory.clone().keep_session());
+        control.spawn_until_stopped("directory-session", directory.clone().keep_session());
         tasks.spawn_until_stopped("directory-leases", directory.clone().renew_leases());
         tasks.spawn_until_stopped("directory-announce", directory.clone().send_changes(changes));
         tasks
@@ -201,6 +205,7 @@ impl Directory {
         let publications = mpsc::channel(batches::QUEUE_MAX);
         let (lease_streams, streams) = lease_streams::LeaseStreams::new();
         let directory = Self {
+            control_channels: channels.clone(),
             channels,
             metrics,
             view: watch::Sender::default(),

@@ -157,7 +157,7 @@ impl Directory {
         name: &str,
         backoff: &mut Backoff,
     ) -> Result<(), RpcError> {
-        let channel = self.channels.channel_to(address, name)?;
+        let channel = self.control_channels.channel_to(address, name)?;
         let (up, queue) = mpsc::channel(UP_QUEUE_MAX);
         let mut role = self.config.role.clone();
         role.mark_unchanged();

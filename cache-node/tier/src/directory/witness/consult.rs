@@ -184,7 +184,7 @@ impl Directory {
         writes: Option<v1::WriteBatch>,
         writes_cursor: u64,
     ) -> Result<v1::ConsultReply, RpcError> {
-        let channel = self.channels.channel_to(&peer.cluster_address, &peer.name)?;
+        let channel = self.control_channels.channel_to(&peer.cluster_address, &peer.name)?;
         let mut client = HomeClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let request = v1::ConsultRequest {
             node: Some(self.describe_self()),
