@@ -84,6 +84,9 @@ impl<'a> FlightDriver<'a> {
             if self.job.inner.tasks.is_stopped() {
                 return FlightEnd::failed(FetchError::Closed).into_step();
             }
+            if attempt > 0 && self.job.pending_response().is_none() && self.job.is_abandoned() {
+                return FlightJob::end_abandoned();
+            }
             let first = match &self.job.purpose {
                 FlightPurpose::Copy(copy) if attempt == 0 => FlightStep::Copy(copy.clone()),
                 _ => FlightStep::Locate,

@@ -115,7 +115,7 @@ pub struct OriginRequest {
     pub is_as_guest: bool,
     /// How the request is treated.
     pub policy: Arc<RequestPolicy>,
-    /// Its priority while it waits for the site's budget.
+    /// Its priority while it waits for the site's budget or a slot.
     pub priority: PrioritySource,
 }
 
@@ -412,7 +412,7 @@ pub enum OriginLimit {
     #[error("the origin has requested a pause with Retry-After")]
     Pause,
     /// All clients left while the request waited.
-    #[error("all clients left while it waited for the site's budget")]
+    #[error("all clients left while it waited")]
     Abandoned,
     /// This node's own capacity.
     #[error("this node lacks {}; add nodes, or give them more", .0.name())]

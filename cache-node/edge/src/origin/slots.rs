@@ -2,20 +2,28 @@
 //!
 //! Invariants: a request holds its slot only until the response head arrives, so event streams and
 //! slow downloads never block other requests. [`OPEN_MAX`] bounds all requests, including those
-//! still receiving a body. This module must not know what is requested.
+//! still receiving a body. A request whose clients have all left gets no slot. This module must not
+//! know what is requested.
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use shoal_http::site::Site;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::{OriginClient, OriginError, OriginLimit, Result};
+use super::{OriginClient, OriginError, OriginLimit, PrioritySource, RequestPriority, Result};
+use crate::clock;
 use crate::metrics::OverloadCause;
 
 /// Maximum open requests per site. Equals the edge's default connection limit.
 const OPEN_MAX: usize = 16_384;
+/// A request for which no client waits, such as a refresh, leaves a queue that is longer than this.
+const BACKGROUND_WAITING_MAX: usize = 1_024;
+/// Interval at which a waiting request checks whether its response is still wanted.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The slots of all budgets, by name.
 pub(crate) type RequestSlots = Mutex<HashMap<String, SiteSlots>>;
@@ -27,6 +35,7 @@ pub(crate) struct SiteSlots {
     limit: u64,
     awaiting_head: Arc<Semaphore>,
     open: Arc<Semaphore>,
+    waiting: Arc<AtomicUsize>,
 }
 
 /// A request's slot, released on drop.
@@ -42,10 +51,42 @@ impl RequestSlot {
     }
 }
 
+/// Counts a request while it waits for a slot.
+struct WaitingRequest<'a>(&'a AtomicUsize);
+
+impl<'a> WaitingRequest<'a> {
+    fn count_in(waiting: &'a AtomicUsize) -> Self {
+        waiting.fetch_add(1, Ordering::Relaxed);
+        Self(waiting)
+    }
+}
+
+impl Drop for WaitingRequest<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// Why a request must leave a queue of `waiting` requests, if at all.
+fn find_limit(priority: RequestPriority, waiting: usize) -> Option<OriginLimit> {
+    match priority {
+        RequestPriority::Abandoned => Some(OriginLimit::Abandoned),
+        RequestPriority::Background => {
+            (waiting > BACKGROUND_WAITING_MAX).then_some(OriginLimit::Node)
+        }
+        RequestPriority::Client => (waiting > OPEN_MAX).then_some(OriginLimit::Node),
+    }
+}
+
 impl OriginClient {
-    /// Waits for a slot, for at most the site's `first_byte_timeout`.
-    pub(crate) async fn acquire_slot(&self, site: &Site) -> Result<RequestSlot> {
-        let SiteSlots { awaiting_head, open, .. } = self.site_slots(site);
+    /// Waits for a slot, for at most the site's `first_byte_timeout`, and only while the response is
+    /// wanted.
+    pub(crate) async fn acquire_slot(
+        &self,
+        site: &Site,
+        priority: &PrioritySource,
+    ) -> Result<RequestSlot> {
+        let SiteSlots { awaiting_head, open, waiting, .. } = self.site_slots(site);
         let acquire = async {
             let _open = open.acquire_owned().await.ok()?;
             Some(RequestSlot {
@@ -53,8 +94,26 @@ impl OriginClient {
                 _open,
             })
         };
-        let slot = tokio::time::timeout(site.first_byte_timeout, acquire).await;
-        slot.ok().flatten().ok_or_else(|| self.refuse(OriginLimit::Node, 0))
+        let give_up = async {
+            let _waiting = WaitingRequest::count_in(&waiting);
+            loop {
+                if let Some(limit) = find_limit(priority.current(), waiting.load(Ordering::Relaxed))
+                {
+                    return limit;
+                }
+                tokio::time::sleep(CHECK_INTERVAL).await;
+            }
+        };
+        let limit = tokio::select! {
+            biased;
+            slot = acquire => match slot {
+                Some(_) if priority.current() == RequestPriority::Abandoned => OriginLimit::Abandoned,
+                Some(slot) => return Ok(slot),
+                None => OriginLimit::Node,
+            },
+            limit = tokio::time::timeout(site.first_byte_timeout, give_up) => limit.unwrap_or(OriginLimit::Node),
+        };
+        Err(self.refuse(limit, 0))
     }
 
     fn site_slots(&self, site: &Site) -> SiteSlots {
@@ -65,6 +124,7 @@ impl OriginClient {
             limit,
             awaiting_head: semaphore(limit as usize),
             open: semaphore(OPEN_MAX),
+            waiting: Arc::default(),
         });
         if slots.limit != limit {
             // Running requests finish under the old limit.
@@ -85,7 +145,9 @@ impl OriginClient {
             OriginLimit::Node => self.metrics.limited_by_node.inc(),
             OriginLimit::Budget => self.metrics.limited_by_budget.inc(),
             OriginLimit::Pause => self.metrics.limited_by_pause.inc(),
-            OriginLimit::Overload(cause) => self.metrics.overload_refusals.get(cause).inc(),
+            OriginLimit::Overload(cause) => {
+                self.metrics.overload_refusals.record(cause, clock::unix_ms())
+            }
             OriginLimit::Abandoned => {}
         }
         OriginError::Limited { limit, retry_after_s: retry_ms.div_ceil(1_000).max(1) }

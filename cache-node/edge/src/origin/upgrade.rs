@@ -58,7 +58,7 @@ impl OriginClient {
         to: &str,
     ) -> Result<UpgradeOutcome> {
         // Tunnels have their own limits, and hold a request slot only during the handshake.
-        let slot = self.acquire_slot(site).await?;
+        let slot = self.acquire_slot(site, &request.priority).await?;
         let mut origins = self.health.order(clock::monotonic(), site).into_iter();
         let origin = origins.next().ok_or_else(|| timeout(site))?;
         let destination = Destination { site, origin: &origin };

@@ -80,12 +80,16 @@ impl FlightJob {
         end.notify_followers(Reason::NotStorable, REASON).into_step()
     }
 
+    /// Ends a flight whose clients have left. Followers on other nodes fetch the object themselves.
+    pub(crate) fn end_abandoned() -> FlightStep {
+        const REASON: &str = "the clients of this fill have left";
+        FlightEnd::aborted(REASON).notify_followers(Reason::Gone, REASON).into_step()
+    }
+
     /// Ends the flight because the origin did not respond, serving the stale object if allowed.
     pub(crate) fn end_with_origin_error(&self, error: FetchError) -> FlightStep {
         if error.is_abandoned() {
-            // Followers on other nodes fetch the object themselves.
-            const REASON: &str = "the clients of this fill have left";
-            return FlightEnd::aborted(REASON).notify_followers(Reason::Gone, REASON).into_step();
+            return Self::end_abandoned();
         }
         let message = error.to_string();
         let reason = match error {

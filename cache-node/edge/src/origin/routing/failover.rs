@@ -30,7 +30,7 @@ impl OriginClient {
     ) -> OriginResult {
         let login = self.login(site, &mut request).await?;
         let permit = self.admit(site, &mut request).await?;
-        let slot = self.acquire_slot(site).await?;
+        let slot = self.acquire_slot(site, &request.priority).await?;
         let origins = permit.skip_paused(self.health.order(clock::monotonic(), site));
         let is_idempotent = is_repeatable(&request.method, true);
         let keeps_copy = is_idempotent && origins.len() > 1;

@@ -28,8 +28,9 @@ use crate::origin::message::failure::{SendFailure, sleep_in_steps, wait_for_head
 use crate::origin::{IDLE_MS, OriginClient};
 use crate::tasks::Tasks;
 
-/// Idle connections kept to one origin.
-const IDLE_CONNECTIONS_MAX: usize = 64;
+/// Idle connections kept to one origin: the default of `budget.node_requests`. Responses arrive in
+/// bursts, and a smaller pool would close connections that the next burst opens again.
+const IDLE_CONNECTIONS_MAX: usize = 512;
 /// Most unfinished logins per generation.
 const HANDSHAKES_MAX: usize = 256;
 /// Longest response head, which is also the read buffer, in bytes.
