@@ -109,6 +109,12 @@ pub fn since(start: Instant) -> Duration {
     Instant::now().saturating_duration_since(start)
 }
 
+/// The CPU time that all threads of this process have used.
+pub fn process_cpu_time() -> Duration {
+    let time = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
+    Duration::try_from(time).unwrap_or_default()
+}
+
 /// 64 random bits from the operating system, never 0.
 ///
 /// # Errors

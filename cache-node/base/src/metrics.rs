@@ -108,6 +108,8 @@ metrics! {
         buffered_bytes: IntGauge = gauge("shoal_edge_buffered_bytes");
         /// Access log lines dropped because their queue was full.
         access_lines_lost: IntCounter = counter("shoal_edge_access_lines_lost_total");
+        /// Requests that wait for their turn because the node lacks CPU time.
+        waiting_requests: IntGauge = gauge("shoal_edge_waiting_requests");
         /// Open client connections.
         connections: IntGauge = gauge("shoal_edge_connections");
         /// Open client connections that were upgraded to another protocol.
@@ -230,7 +232,7 @@ metrics! {
         /// Requests that Shoal did not send to an origin, by the limit that refused them: `node`, `budget` or `pause`.
         limited_by_node = "node", limited_by_budget = "budget", limited_by_pause = "pause": IntCounter =
             counters("shoal_origin_limited_total", "limit");
-        /// Requests that the node refused for lack of `cpu` or `memory`. Their clients got a fallback or a 503.
+        /// Requests that the node refused for lack of `cpu` or `memory`.
         overload_refusals: PerOverloadCause = counters("shoal_overload_refusals_total", "cause");
     } and {
         sites: Option<SiteMetrics>,

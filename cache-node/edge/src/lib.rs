@@ -11,6 +11,7 @@
 //! | [`signed_url`] | creates and verifies the signatures of URLs |
 //! | [`sweeper`] | removes purged objects from the store |
 //! | [`usage`] | records the names that sites serve, if they opt in |
+//! | `overload` | makes requests take turns when the node lacks CPU time |
 //! | `splice` | zero-copy sending of bodies |
 //! | `locks` | per-key locks |
 //! | `idle_timer`, `socket` | an idle timeout; TCP connections with or without TLS |
@@ -27,6 +28,7 @@ pub mod usage;
 
 mod idle_timer;
 mod locks;
+mod overload;
 mod socket;
 mod splice;
 

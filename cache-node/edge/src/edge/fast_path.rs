@@ -16,6 +16,7 @@ use std::task::{Context, Poll, Waker, ready};
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes, BytesMut};
+use futures::future::{BoxFuture, FutureExt};
 use http::header::{CONNECTION, CONTENT_LENGTH, EXPECT, HOST, TRANSFER_ENCODING, UPGRADE};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use shoal_http::byte_set::ByteSet;
@@ -42,6 +43,7 @@ use super::transport::stream::ParkedConnection;
 use super::{Edge, EdgeConfig};
 use crate::clock;
 use crate::idle_timer::IdleTimer;
+use crate::overload::{TurnOutcome, WorkKind};
 use crate::socket::Socket;
 use crate::trace::{self, REQUEST_ID, Span};
 
@@ -122,7 +124,14 @@ impl PlainClient {
         let mut stopped = pin!(stop.cancelled());
         loop {
             while !self.read.is_empty() {
-                let Some(mut response) = self.prepare_response(edge) else {
+                let mut turn = None;
+                let is_paced = edge.gate.note_arrival().contains(WorkKind::Hit);
+                let mut response = self.prepare_response(edge, is_paced.then_some(&mut turn));
+                if let Some(turn) = turn {
+                    turn.await;
+                    response = self.prepare_response(edge, None);
+                }
+                let Some(mut response) = response else {
                     return Some(ParkedConnection {
                         socket: self.socket,
                         client: self.client,
@@ -152,8 +161,13 @@ impl PlainClient {
         }
     }
 
-    /// Builds the response to the next request; `None` if the request needs hyper.
-    fn prepare_response(&mut self, edge: &Edge) -> Option<PlainResponse> {
+    /// Builds the response to the next request; `None` if the request needs hyper. Given a place
+    /// for a `turn`, it puts a hit's wait there instead.
+    fn prepare_response(
+        &mut self,
+        edge: &Edge,
+        turn: Option<&mut Option<BoxFuture<'static, TurnOutcome>>>,
+    ) -> Option<PlainResponse> {
         let start = clock::monotonic();
         if edge.leaving.load(Ordering::Relaxed) || self.client.is_retired(start) {
             return None;
@@ -185,6 +199,11 @@ impl PlainClient {
             return None;
         }
         admission::admit(edge, &settled, &signed).ok()?;
+        if let Some(turn) = turn {
+            let join = || edge.gate.join_queue(settled.site.label(), WorkKind::Hit).boxed();
+            *turn = hit::is_ready(edge, &settled).then(join);
+            return None;
+        }
         let (head, mut body) = hit::serialized_response(edge, &settled)?;
         // This comes last, so that a request that goes to hyper is not charged twice.
         if !edge.limiter.try_request(&settled) {

@@ -63,6 +63,7 @@ use crate::clock;
 use crate::current::Current;
 use crate::fetch::Fetcher;
 use crate::metrics::EdgeMetrics;
+use crate::overload::OverloadGate;
 use crate::tasks::DetachedWork;
 use crate::trace::RequestIds;
 use crate::usage::NameRecords;
@@ -144,6 +145,7 @@ pub struct Edge {
     metrics: EdgeMetrics,
     /// Remaining connection slots, shared by all listeners.
     slots: Arc<Semaphore>,
+    gate: Arc<OverloadGate>,
     purge_refusals: PurgeRefusals,
     purges: DetachedWork,
     signing_keys: SigningKeys,
@@ -177,6 +179,7 @@ impl Edge {
             leaving: Arc::default(),
             slots: Arc::new(Semaphore::new(config.connections_max)),
             buffers: BufferPool::new(config.buffer_bytes, metrics.buffered_bytes.clone()),
+            gate: OverloadGate::start(&fetcher.origin().tasks, metrics.waiting_requests.clone()),
             config,
             sites,
             secret,

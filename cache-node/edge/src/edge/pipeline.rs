@@ -1,4 +1,4 @@
-//! Handles a client request, with one function per step: settle, admit, look up, pass to the origin,
+//! Handles a client request, with one function per step: settle, admit, take a turn, look up, pass to the origin,
 //! respond.
 //!
 //! Invariant: no step changes the request. [`SettledRequest`] gives it its final form.
@@ -41,8 +41,9 @@ use super::transport::http2;
 use super::transport::upload::ClientUpload;
 use crate::clock;
 use crate::fetch::{self, FetchRequest, Fetched};
-use crate::metrics::ResponseSource;
+use crate::metrics::{OverloadCause, ResponseSource};
 use crate::origin::append_member;
+use crate::overload::{PacedWork, TurnOutcome, WorkKind};
 use crate::trace::{self, Trace};
 
 type ServiceResult = Result<Response<ClientBody>, Infallible>;
@@ -56,17 +57,24 @@ pub(crate) fn handle(
     connection: &Arc<ClientConnection>,
 ) -> ResponseFuture {
     let finisher = ResponseFinisher::new(edge, &request, connection);
-    route_and_answer(edge, request, connection, finisher, false)
+    route_and_answer(edge, request, connection, finisher, FinishedWaits::default())
 }
 
-/// Routes and answers a request. If its site's signing keys are outdated, reloads them and starts
-/// again, once.
+/// What a request has waited for before it started again.
+#[derive(Clone, Copy, Default)]
+struct FinishedWaits {
+    signing_keys: bool,
+    turn: bool,
+}
+
+/// Routes and answers a request. It starts again after it has reloaded its site's outdated signing
+/// keys, and after a hit has waited for its turn.
 fn route_and_answer(
     edge: &Arc<Edge>,
     request: Request<ClientUpload>,
     connection: &Arc<ClientConnection>,
     mut finisher: ResponseFinisher,
-    has_reloaded: bool,
+    waits: FinishedWaits,
 ) -> ResponseFuture {
     if let Some(reply) = health::reply(edge, &request) {
         return finisher.finish_now(edge, &request, reply);
@@ -84,14 +92,26 @@ fn route_and_answer(
         }
     };
     let is_purge = admission::is_edge_purge(&settled.site, &settled.method);
-    if edge.signing_keys.is_outdated(&settled.site) && !has_reloaded && !is_purge {
+    if edge.signing_keys.is_outdated(&settled.site) && !waits.signing_keys && !is_purge {
         let site = Arc::clone(&settled.site);
         drop((settled, signed));
         let edge = Arc::clone(edge);
         let connection = Arc::clone(connection);
         return Either::Right(Box::pin(async move {
             edge.signing_keys.reload(&site, edge.fetcher.origin().secrets_folder()).await;
-            route_and_answer(&edge, request, &connection, finisher, true).await
+            let waits = FinishedWaits { signing_keys: true, ..waits };
+            route_and_answer(&edge, request, &connection, finisher, waits).await
+        }));
+    }
+    let paced = edge.gate.note_arrival();
+    if !waits.turn && paced.contains(WorkKind::Hit) && hit::is_ready(edge, &settled) {
+        let turn = edge.gate.join_queue(settled.site.label(), WorkKind::Hit);
+        drop((settled, signed));
+        let (edge, connection) = (Arc::clone(edge), Arc::clone(connection));
+        return Either::Right(Box::pin(async move {
+            turn.await;
+            let waits = FinishedWaits { turn: true, ..waits };
+            route_and_answer(&edge, request, &connection, finisher, waits).await
         }));
     }
     if let Some(mut refusal) = admit_request(edge, &settled, &signed) {
@@ -112,9 +132,34 @@ fn route_and_answer(
         return Either::Right(Box::pin(async move { finisher.finish(&edge, reply.await) }));
     }
     Either::Right(Box::pin(async move {
-        let reply = trace.carry(answer(&edge, request, &client_request, cached)).await;
+        let reply = match wait_for_turn(&edge, &client_request, cached.as_ref(), paced).await {
+            Ok(()) => trace.carry(answer(&edge, request, &client_request, cached)).await,
+            Err(refusal) => *refusal,
+        };
         finisher.finish(&edge, reply)
     }))
+}
+
+/// Waits if the request's kind of work is `paced`. The error is the response that refuses it.
+async fn wait_for_turn(
+    edge: &Edge,
+    request: &ClientRequest,
+    cached: Option<&CacheRequest<'_>>,
+    paced: PacedWork,
+) -> Result<(), Box<Reply>> {
+    if paced.is_empty() {
+        return Ok(());
+    }
+    let site = &request.site;
+    let is_stored = cached.is_some_and(|it| edge.fetcher.has_whole_object(&it.key));
+    let kind = if is_stored { WorkKind::Stored } else { WorkKind::Fetch };
+    if paced.contains(kind)
+        && edge.gate.join_queue(site.label(), kind).await == TurnOutcome::Refused
+    {
+        let refusal = Reply::overloaded(edge, site, OverloadCause::Cpu);
+        return Err(Box::new(refusal.filtered(Arc::clone(site), request.front())));
+    }
+    Ok(())
 }
 
 /// Carries out a purge in a task of its own, since plug-ins hang up without waiting for the response.

@@ -254,6 +254,11 @@ impl Fetcher {
         self.inner.trusts_copies(site)
     }
 
+    /// Whether this node's store has all of the key's object, fresh or not.
+    pub(crate) fn has_whole_object(&self, key: &shoal_proto::ObjectKey) -> bool {
+        self.inner.store.whole_length(key).is_some()
+    }
+
     /// Sends requests straight to origins.
     pub fn origin(&self) -> &OriginClient {
         &self.inner.origin

@@ -8,6 +8,7 @@
 //! decides which hits take a fast path; anything unusual takes the general one.
 
 use std::borrow::Cow;
+use std::cell::Cell;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
@@ -43,7 +44,7 @@ pub(crate) fn reply<'a>(
 ) -> Result<Reply, Option<CacheRequest<'a>>> {
     let RequestParts { site, method, headers, .. } = request;
     let now_ms = clock::unix_ms();
-    let hit = find(edge, request, now_ms)?;
+    let hit = find(edge, request, now_ms, &|| true)?;
     let head = hit.manifest().head();
     if wants_all(headers)
         && let Some(cached) = hit.note(|_| CachedHeaders::default())
@@ -81,7 +82,7 @@ pub(crate) fn serialized_response(
         return None;
     }
     let now_ms = clock::unix_ms();
-    let hit = find(edge, request, now_ms).ok()?;
+    let hit = find(edge, request, now_ms, &|| true).ok()?;
     let site = &request.site;
     let head = hit.manifest().head();
     let cached = hit.note(|_| CachedHeaders::default())?;
@@ -92,6 +93,16 @@ pub(crate) fn serialized_response(
     Some((text, hit.body().clone()))
 }
 
+/// Whether the request would take a fast path now. Reads no file.
+pub(crate) fn is_ready(edge: &Edge, request: &RequestParts<'_>) -> bool {
+    let has_file = Cell::new(false);
+    let may_read_file = || {
+        has_file.set(true);
+        false
+    };
+    find(edge, request, clock::unix_ms(), &may_read_file).is_ok() || has_file.get()
+}
+
 /// Finds the response if it qualifies for a fast path: it needs no authorisation, the read path
 /// would serve it immediately, and it is identical for all clients. Otherwise returns the computed
 /// cache request, if any.
@@ -99,6 +110,7 @@ fn find<'a>(
     edge: &Edge,
     request: &'a RequestParts<'_>,
     now_ms: u64,
+    may_read_file: &dyn Fn() -> bool,
 ) -> Result<Hit, Option<CacheRequest<'a>>> {
     let site = &request.site;
     let method = &request.method;
@@ -124,6 +136,7 @@ fn find<'a>(
             && wants_all(headers)
             && is_plain(head)
             && compression::choose_coding(site, headers, headers, head).is_none()
+            && may_read_file()
     };
     let query =
         HitQuery { site, key: cached.key, headers, client: &cached.client, now_ms, sends_body };

@@ -96,8 +96,12 @@ impl OneNodeCluster {
 
     /// Waits until all flights have ended. A client gets its last byte before the object is stored.
     pub(super) async fn wait_for_flights(&self) {
+        until(|| self.count_flights() == 0).await;
+    }
+
+    pub(super) fn count_flights(&self) -> usize {
         // This struct, the fetcher and each flight hold one reference.
-        until(|| Arc::strong_count(&self.fills) == 2).await;
+        Arc::strong_count(&self.fills) - 2
     }
 }
 

@@ -20,6 +20,7 @@ mod http2_calls;
 mod idle;
 mod interim;
 mod metrics_cost;
+mod overload;
 mod plain;
 mod poison;
 mod probes;

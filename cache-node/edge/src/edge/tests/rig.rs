@@ -38,6 +38,7 @@ pub(super) struct EdgeRig {
     pub(super) cluster: OneNodeCluster,
     pub(super) tasks: Tasks,
     pub(super) metrics: Metrics,
+    pub(super) origin_metrics: OriginMetrics,
     /// The node's directory of secrets.
     pub(super) secrets: tempfile::TempDir,
     origins: Tasks,
@@ -115,7 +116,7 @@ impl EdgeRig {
         Self::from_site_options(origin, config, &waits, origins).await
     }
 
-    async fn from_site_options(
+    pub(super) async fn from_site_options(
         origin: &str,
         config: EdgeConfig,
         keys: &str,
@@ -136,7 +137,8 @@ impl EdgeRig {
         let origin = origin.with_chain_id(ChainId::new(&[7; 32], &origin_name));
         let secrets = tempfile::tempdir().unwrap();
         let origin = origin.with_secrets(Some(secrets.path().to_owned()));
-        let cluster = Box::pin(OneNodeCluster::start(sites.clone(), origin, origin_metrics)).await;
+        let cluster =
+            Box::pin(OneNodeCluster::start(sites.clone(), origin, origin_metrics.clone())).await;
         let edge_metrics = EdgeMetrics::new(&metrics).unwrap().by_site(by_site);
         let mut edge = Edge::new(config, sites, [7; 32], cluster.fetcher.clone(), edge_metrics);
         edge.token_purges = Some(TokenPurges::new(|secret, site, path| {
@@ -146,7 +148,7 @@ impl EdgeRig {
         let edge = Arc::new(edge);
         let (listener, address) = bind().await;
         tasks.spawn("edge", serve(listener, Arc::clone(&edge), tasks.clone()));
-        Self { address, edge, cluster, tasks, origins, metrics, secrets }
+        Self { address, edge, cluster, tasks, origins, metrics, origin_metrics, secrets }
     }
 
     pub(super) async fn connect(&self) -> TcpStream {
