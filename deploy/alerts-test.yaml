@@ -10,6 +10,7 @@ tests:
       - {series: 'shoal_edge_requests_total{cluster="a", pod="n", tier="disk"}', values: '0+100x600'}
       - {series: 'shoal_edge_first_byte_seconds_bucket{cluster="a", pod="n", le="1"}', values: '0+100x600'}
       - {series: 'shoal_edge_first_byte_seconds_bucket{cluster="a", pod="n", le="+Inf"}', values: '0+100x600'}
+      - {series: 'shoal_overload_refusals_total{cluster="a", pod="n", cause="cpu"}', values: '0x600'}
       - {series: 'shoal_origin_failures_total{cluster="a", pod="n"}', values: '0x600'}
       - {series: 'shoal_origin_requests_total{cluster="a", pod="n"}', values: '0+10x600'}
       - {series: 'shoal_origin_bytes_total{cluster="a", pod="n"}', values: '0+1000x600'}
@@ -87,6 +88,7 @@ tests:
       - {alertname: ShoalClockSkew, eval_time: 8h, exp_alerts: []}
       - {alertname: ShoalCorruptChunks, eval_time: 8h, exp_alerts: []}
       - {alertname: ShoalBadPeer, eval_time: 8h, exp_alerts: []}
+      - {alertname: ShoalOverloaded, eval_time: 8h, exp_alerts: []}
       - {alertname: ShoalStoreOverBudget, eval_time: 8h, exp_alerts: []}
       - {alertname: ShoalStoreObjectLimit, eval_time: 8h, exp_alerts: []}
       - {alertname: ShoalStoreTooSmall, eval_time: 8h, exp_alerts: []}
@@ -637,6 +639,21 @@ tests:
             exp_annotations:
               summary: 'The store of n is above its budget'
               description: 'It holds 101B.'
+  - name: ShoalOverloaded
+    interval: 1m
+    input_series:
+      - {series: 'shoal_overload_refusals_total{cluster="a", pod="n", cause="cpu"}', values: '0+250x20'}
+      - {series: 'shoal_overload_refusals_total{cluster="a", pod="n", cause="memory"}', values: '0+1x20'}
+      - {series: 'shoal_edge_requests_total{cluster="a", pod="n", tier="disk"}', values: '0+750x20'}
+      - {series: 'shoal_edge_requests_total{cluster="a", pod="n", tier="edge"}', values: '0+250x20'}
+    alert_rule_test:
+      - alertname: ShoalOverloaded
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {cluster: a, pod: n, cause: cpu, severity: warning}
+            exp_annotations:
+              summary: 'n lacks cpu, and refuses requests'
+              description: 'It refuses 25% of them.'
   - name: ShoalStoreObjectLimit
     interval: 1m
     input_series:

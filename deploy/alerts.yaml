@@ -87,6 +87,16 @@ groups:
         annotations:
           summary: Clients of {{ $labels.cluster }} get errors from Shoal
           description: '{{ $value | humanizePercentage }} of the requests get a status of 500 or more.'
+      - alert: ShoalOverloaded
+        expr: |
+          sum by (namespace, cluster, pod, cause) (rate(shoal_overload_refusals_total[5m]))
+            / ignoring (cause) group_left
+              sum by (namespace, cluster, pod) (rate(shoal_edge_requests_total[5m])) > 0.01
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.pod }} lacks {{ $labels.cause }}, and refuses requests'
+          description: It refuses {{ $value | humanizePercentage }} of them.
       - alert: ShoalSlowFirstByte
         expr: shoal:edge_first_byte_seconds:p99_5m > 1
         for: 15m

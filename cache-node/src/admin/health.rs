@@ -23,6 +23,7 @@ pub(crate) fn judge_report(report: &ClusterReport) -> ClusterHealth {
     let members = &report.members;
     let mut further = judge_nodes(report);
     further.extend(judge_purges(report));
+    further.extend(judge_overload(members));
     further.extend(members.iter().filter_map(judge_disk));
     further.extend(judge_certificates(members, Critical, "certificate_refused", |it| {
         it.certificate_problems.as_slice()
@@ -99,6 +100,22 @@ fn judge_nodes(report: &ClusterReport) -> Vec<HealthFinding> {
         it.with_remedy("raise store.objects, or the memory limit from which its default follows")
     });
     [cut_off, stalled, caching, limited].into_iter().flatten().collect()
+}
+
+/// One finding per cause, since each has its own remedy.
+fn judge_overload(members: &[MemberReport]) -> Vec<HealthFinding> {
+    let mut affected: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for member in members {
+        for cause in &member.overload_causes {
+            affected.entry(cause.as_str()).or_default().push(&member.seen.name);
+        }
+    }
+    let findings = affected.iter().filter_map(|(cause, names)| {
+        let state = format!("overloaded, and refusing requests for lack of {cause}");
+        let finding = HealthFinding::for_members(Warning, "overloaded", names, &state)?;
+        Some(finding.with_remedy(format!("add nodes, or give them more {cause}")))
+    });
+    findings.take(FINDINGS_PER_KIND_MAX).collect()
 }
 
 fn is_limited_by_objects(member: &MemberReport) -> bool {
@@ -206,6 +223,13 @@ mod tests {
             });
             assert_eq!(list_codes(&health) == ["object_limit"], is_reported, "{objects} objects");
         }
+    }
+
+    #[test]
+    fn a_node_that_refuses_requests_is_reported_with_what_it_lacks() {
+        let health = judge(|report| report.members[2].overload_causes = vec!["cpu".into()]);
+        assert_eq!((health.level, list_codes(&health)), (Warning, vec!["overloaded"]));
+        assert_eq!(health.summary, "node-2 is overloaded, and refusing requests for lack of cpu");
     }
 
     #[test]

@@ -89,6 +89,8 @@ pub struct MemberReport {
     /// True if the node has a session lease, or most nodes have none. If false, it may be cut off, and
     /// revalidates with origins. Null for super-nodes and earlier releases.
     pub knows_all_purges: Option<bool>,
+    /// What the node lacked when it refused requests within the last minute: `cpu` or `memory`.
+    pub overload_causes: Vec<String>,
 }
 
 /// A recent event on a member.
@@ -225,6 +227,7 @@ impl MemberReport {
             clock_skew_ms: None,
             log_disk: answer.and_then(|answer| answer.log_disk.clone()),
             certificate_warning: answer.and_then(|answer| answer.certificate_warning.clone()),
+            overload_causes: answer.map(|it| it.overload_causes.clone()).unwrap_or_default(),
             knows_all_purges: answer.and_then(|answer| answer.knows_all_purges),
             certificate_problems: answer
                 .map(|it| it.certificate_problems.clone())

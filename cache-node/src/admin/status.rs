@@ -76,6 +76,9 @@ pub struct StatusDocument {
     /// revalidates with origins. Null for super-nodes and earlier releases.
     #[serde(default)]
     pub knows_all_purges: Option<bool>,
+    /// What the node lacked when it refused requests within the last minute: `cpu` or `memory`.
+    #[serde(default)]
+    pub overload_causes: Vec<String>,
     /// Recent events in its process, oldest first.
     #[serde(default)]
     pub events: Vec<LogLine>,

@@ -20,6 +20,7 @@ use super::{NodeError, RunningMember, certificates, disk, miss_curve, mode, read
 use crate::calls::may_stop::MayStopCall;
 use crate::calls::members::MemberCalls;
 use crate::calls::tier::{TierAccess, TierCalls};
+use crate::clock::unix_ms;
 use crate::config::{AccessLogConfig, CacheConfig, machine, memory};
 use crate::content::ContentCalls;
 use crate::copies::handoff::HandoffRunner;
@@ -228,6 +229,7 @@ impl CacheNode {
             document.sites = counters.sites.list_figures();
             document.drain = Some(drain.borrow().clone());
             document.knows_all_purges = Some(directory.knows_all_purges());
+            document.overload_causes = counters.origin.overload_refusals.list_recent(unix_ms());
             document.pins = pins.counts();
             let refusal = directory.refusals().borrow().clone();
             document.mode = mode.borrow().clone().map(|mode| mode.with_refusal(&refusal));

@@ -36,6 +36,10 @@ CROWD_NODES = 40
 CROWD_DELAY_S = 10
 FEW_FILES = 300
 BLOCK_BYTES = 4096
+# A starved node runs for so long, and then stands still for so long, in seconds.
+STARVED_RUN_S = 0.005
+STARVED_STILL_S = 0.2
+FLOOD_CLIENTS = 600
 
 BY_TABLE = {
     "ShoalStoreOverBudget":
@@ -358,6 +362,25 @@ def few_objects(stage):
 
 
 @contextlib.contextmanager
+def starved_node(stage):
+    """A node gets a small share of a core, as under a CPU limit, and many clients with misses."""
+    node = stage.demo.nodes[0]
+
+    def starve(_turn):
+        node.signal(signal.SIGSTOP)
+        time.sleep(STARVED_STILL_S)
+        node.signal(signal.SIGCONT)
+
+    def ask(_turn):
+        fetch(f"{node.edge}/o/100/flood-{time.monotonic_ns()}", 30)
+    with contextlib.ExitStack() as flood:
+        for _ in range(FLOOD_CLIENTS):
+            flood.enter_context(again_and_again(ask, every=0.0))
+        with again_and_again(starve, every=STARVED_RUN_S):
+            yield
+
+
+@contextlib.contextmanager
 def few_files(stage):
     """A limit of open files that connections nearly use up."""
     node = stage.demo.nodes[2]
@@ -588,6 +611,7 @@ NODES = [
     (dead_origin, ["ShoalErrors", "ShoalOriginFailing"], "the origin is killed"),
     (overloaded_origin, ["ShoalErrors", "ShoalOriginFailing"], "the origin answers 503"),
     (throttling_origin, ["ShoalOriginThrottling"], "the origin answers 429"),
+    (starved_node, ["ShoalOverloaded"], f"{FLOOD_CLIENTS} clients at a node that hardly runs"),
     (stuck_access_log, ["ShoalAccessLinesLost"], "an access log whose reader stands still"),
     (few_files, ["ShoalFileDescriptors"], f"{FEW_FILES} files allowed, idle connections"),
     (corrupt_disk, ["ShoalCorruptChunks"], "a bit turned over in every body on a disk"),

@@ -145,6 +145,17 @@ spec:
       for: 5m
       labels:
         severity: critical
+    - alert: ShoalOverloaded
+      annotations:
+        description: It refuses {{ $value | humanizePercentage }} of them.
+        summary: '{{ $labels.pod }} lacks {{ $labels.cause }}, and refuses requests'
+      expr: |
+        sum by (namespace, cluster, pod, cause) (rate(shoal_overload_refusals_total[5m]))
+          / ignoring (cause) group_left
+            sum by (namespace, cluster, pod) (rate(shoal_edge_requests_total[5m])) > 0.01
+      for: 5m
+      labels:
+        severity: warning
     - alert: ShoalSlowFirstByte
       annotations:
         description: One request in a hundred waits {{ $value | humanizeDuration }}
