@@ -19,6 +19,9 @@ const GROWTH_PERCENT_MAX: usize = 100;
 const SHRINK_PERCENT_MAX: usize = 50;
 /// Fewer nodes are wanted only if their load would still be this much below the target.
 const SLACK_PERCENT: f64 = 20.0;
+/// A pool that refuses this share of its requests grows, whatever its targets. The alert
+/// `ShoalOverloaded` uses the same.
+const REFUSED_PERCENT_MIN: f64 = 1.0;
 
 /// The per-node load targets, and the limits on the number of nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -52,6 +55,8 @@ pub struct Load {
     pub seconds: f64,
     /// Requests per second.
     pub requests_s: f64,
+    /// Those of them that overloaded nodes have refused.
+    pub refused_s: f64,
     /// Bytes per second to clients.
     pub egress_bytes_s: f64,
     /// Percent of processor cores.
@@ -179,8 +184,24 @@ fn desired_nodes(
         (Some(load), Some(disks)) => (disks.0, format!("{}; {}", load.1, disks.1)),
         (load, disks) => load.or(disks).unwrap_or((0, "no target is set".to_owned())),
     };
+    let wish = nodes_for_overload(current, load).filter(|it| it.0 > wish.0).unwrap_or(wish);
     let most = current + (current * GROWTH_PERCENT_MAX / 100).max(1);
     (wish.0.clamp(1, most), wish.1)
+}
+
+/// The number of nodes that would serve the refused requests too; `None` without refusals. The targets
+/// can miss an overload: a node at its limit of CPU or memory never reaches a higher target.
+fn nodes_for_overload(current: usize, load: &Load) -> Option<(usize, String)> {
+    if load.refused_s <= 0.0 {
+        return None;
+    }
+    let share = load.refused_s / load.requests_s.max(load.refused_s);
+    let nodes = if share * 100.0 < REFUSED_PERCENT_MIN {
+        current
+    } else {
+        to_node_count((current as f64 / (1.0 - share)).ceil())
+    };
+    Some((nodes, format!("overloaded nodes refuse {:.1} % of the requests", share * 100.0)))
 }
 
 /// The number of nodes for one metric: more as soon as the target is exceeded, fewer only well
@@ -340,6 +361,17 @@ mod tests {
         assert_eq!(decided(&cpu, &idle).0, 2);
         let all = Targets { egress_bytes_s: Some(100e6), cpu_percent: Some(60.0), ..targets() };
         assert_eq!(decided(&all, &busy), (8, said));
+    }
+
+    #[test]
+    fn refusals_grow_a_pool_that_is_below_its_targets_or_keep_its_size() {
+        let now = PendingScale { more_since_s: Some(0), fewer_since_s: Some(0), nodes: None };
+        for (refused_s, nodes) in [(0.0, 2), (0.5, 4), (2.0, 5), (30.0, 6), (100.0, 8)] {
+            let load = Load { refused_s, ..load(100.0) };
+            let decision = decide_size(600, 4, Some(&load), &targets(), &now);
+            assert_eq!(decision.nodes, nodes, "{decision:?}");
+            assert_eq!(decision.reason.starts_with("overloaded"), refused_s > 0.0, "{decision:?}");
+        }
     }
 
     proptest! {

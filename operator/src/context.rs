@@ -134,6 +134,8 @@ impl<T> KubeResultExt<T> for kube::Result<T> {
 pub struct NodeSample {
     /// Requests, bytes to clients, CPU seconds, and bytes from origins.
     pub load: [f64; 4],
+    /// Requests that it has refused for lack of CPU time or memory.
+    pub refusals: f64,
     /// The budget of its store.
     pub store_bytes: Option<f64>,
     /// The counters of its miss curve.

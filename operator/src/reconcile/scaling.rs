@@ -31,6 +31,8 @@ const COUNTERS: [&str; 4] = [
     "process_cpu_seconds_total",
     "shoal_origin_bytes_total",
 ];
+/// Release 0.4 refuses nothing, and lacks this counter.
+const OVERLOAD_REFUSALS: &str = "shoal_overload_refusals_total";
 const MISS_CURVE: &str = "shoal_store_estimated_miss_bytes_total";
 const STORE_BUDGET: &str = "shoal_store_budget_bytes";
 
@@ -235,6 +237,7 @@ fn parse_counters(text: &str) -> Result<NodeSample, String> {
     }
     Ok(NodeSample {
         load: sums,
+        refusals: sum(text, OVERLOAD_REFUSALS).unwrap_or(0.0),
         store_bytes: sum(text, STORE_BUDGET),
         miss_bytes: parse_curve(text),
     })
@@ -269,11 +272,13 @@ fn load_between(
     let seconds = u32::try_from(now.at_s.saturating_sub(before.at_s)).ok().filter(|s| *s > 0)?;
     let seconds = f64::from(seconds);
     let mut rates = [0.0; COUNTERS.len()];
+    let mut refused = [0.0];
     let mut curve = Some(PoolCurve::default());
     for (name, _) in nodes {
         let then = before.counters.get(name)?;
         let now = now.counters.get(name)?;
         add_rates(&mut rates, &then.load, &now.load, seconds);
+        add_rates(&mut refused, &[then.refusals], &[now.refusals], seconds);
         curve = curve.and_then(|mut curve| {
             add_rates(&mut curve.miss_bytes_s, &then.miss_bytes?, &now.miss_bytes?, seconds);
             curve.store_bytes += now.store_bytes? / nodes.len() as f64;
@@ -284,6 +289,7 @@ fn load_between(
     Some(Load {
         nodes: nodes.len(),
         requests_s: requests,
+        refused_s: refused[0],
         egress_bytes_s: egress,
         cpu_percent: cpu * 100.0,
         origin_bytes_s: origin,
@@ -358,13 +364,18 @@ mod tests {
             at_s,
             counters: [(
                 "a".to_owned(),
-                NodeSample { load: [requests, 0.0, 0.0, 0.0], ..NodeSample::default() },
+                NodeSample {
+                    load: [requests, 0.0, 0.0, 0.0],
+                    refusals: requests / 2.0,
+                    ..NodeSample::default()
+                },
             )]
             .into(),
             ..PoolSample::default()
         };
         let load = load_between(&at(100, 50.0), &at(110, 150.0), &nodes).unwrap();
         assert!((load.requests_s - 10.0).abs() < 1e-9, "{load:?}");
+        assert!((load.refused_s - 5.0).abs() < 1e-9, "{load:?}");
         let restarted = load_between(&at(100, 50.0), &at(110, 20.0), &nodes).unwrap();
         assert!((restarted.requests_s - 2.0).abs() < 1e-9, "{restarted:?}");
         assert_eq!(load_between(&PoolSample::default(), &at(110, 1.0), &nodes), None);
