@@ -93,7 +93,7 @@ fn clients_that_wait_for_their_responses_are_not_refused_on_a_machine_that_stall
             let ended = node.run_round(ROUND + stall);
             node.send(FLOODED, ended);
         }
-        assert_eq!(node.list_waits(FLOODED, TurnOutcome::Refused), [], "{clients} clients");
+        assert_eq!(node.list_waits(FLOODED, TurnOutcome::Refused).len(), 0, "{clients} clients");
     }
 }
 
@@ -102,7 +102,7 @@ fn hits_wait_for_a_bounded_time_and_are_never_refused() {
     let hits = (1, WorkKind::Hit);
     let mut node = SimulatedNode::new();
     node.flood(hits, 64, 15);
-    assert_eq!(node.list_waits(hits, TurnOutcome::Refused), []);
+    assert_eq!(node.list_waits(hits, TurnOutcome::Refused).len(), 0);
     let longest = node.list_waits(hits, TurnOutcome::Admitted).into_iter().max();
     assert!(longest < Some(Duration::from_millis(2_100)), "{longest:?}");
 }
