@@ -72,7 +72,7 @@ pub use transport::connect::OriginSetupError;
 pub use upgrade::{Duplex, UpgradeOutcome};
 
 use crate::clock;
-use crate::metrics::OriginMetrics;
+use crate::metrics::{OriginMetrics, OverloadCause};
 use crate::tasks::Tasks;
 use budget::SiteBudgets;
 use login::{Logins, NodeIdentities};
@@ -120,7 +120,7 @@ pub struct OriginRequest {
     pub needs_new_connection: bool,
     /// How the request is treated.
     pub policy: Arc<RequestPolicy>,
-    /// Its priority while it waits for the site's budget.
+    /// Its priority while it waits for the site's budget or a slot.
     pub priority: PrioritySource,
 }
 
@@ -419,8 +419,11 @@ pub enum OriginLimit {
     #[error("the origin has requested a pause with Retry-After")]
     Pause,
     /// All clients left while the request waited.
-    #[error("all clients left while it waited for the site's budget")]
+    #[error("all clients left while it waited")]
     Abandoned,
+    /// This node's own capacity.
+    #[error("this node lacks {}; add nodes, or give them more", .0.name())]
+    Overload(OverloadCause),
 }
 
 impl OriginLimit {
@@ -430,6 +433,7 @@ impl OriginLimit {
             Self::Node => "node request limit reached",
             Self::Budget | Self::Abandoned => "origin budget exhausted",
             Self::Pause => "origin paused",
+            Self::Overload(_) => "node overloaded",
         }
     }
 }
