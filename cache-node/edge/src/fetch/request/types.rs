@@ -23,7 +23,7 @@ pub use crate::origin::{
 use super::grant::Authorization;
 use super::miss_gate::MissGate;
 use super::own_url::OwnUrl;
-use crate::origin::{OriginError, PrioritySource, RequestPriority};
+use crate::origin::{OriginError, OriginLimit, PrioritySource, RequestPriority};
 
 /// Maximum store lookups and flight waits per request, across all variants and versions, before it
 /// is passed to the origin.
@@ -88,6 +88,9 @@ pub struct FetchRequest {
     pub(crate) locator: Option<ContentLocator>,
     /// The request only asks for a permission.
     pub(crate) is_probe: bool,
+    /// Its response will count as newer than purges that this node has not received yet. Open connections
+    /// may predate those.
+    pub(crate) needs_new_connection: bool,
     /// The client has no permission yet, and expects one from the response to its own fill.
     pub(crate) skips_probe: bool,
     /// Why this request reads a fallback instead of contacting the origin. Such a request accepts a
@@ -163,6 +166,7 @@ impl FetchRequest {
             authorization: None,
             locator: None,
             is_probe: false,
+            needs_new_connection: false,
             skips_probe: false,
             fallback: None,
             signed_range: None,
@@ -274,6 +278,8 @@ pub struct HitQuery<'a> {
     pub key: ObjectKey,
     /// The client's headers.
     pub headers: &'a HeaderMap,
+    /// Builds the headers that a fill would have.
+    pub build_fill_headers: &'a dyn Fn() -> HeaderMap,
     /// The client's `Cache-Control` directives that the site honours.
     pub client: &'a RequestDirectives,
     /// Unix time in milliseconds.
@@ -327,6 +333,11 @@ pub enum FetchError {
 }
 
 impl FetchError {
+    /// Whether this node has refused the request for lack of capacity.
+    pub(crate) fn is_overload(&self) -> bool {
+        matches!(self, Self::Origin(OriginError::Limited { limit: OriginLimit::Overload(_), .. }))
+    }
+
     /// Whether a further request to the origin would only double the client's wait.
     pub(crate) fn would_repeat_wait(&self) -> bool {
         matches!(self, Self::Origin(OriginError::Timeout { .. } | OriginError::Limited { .. }))
