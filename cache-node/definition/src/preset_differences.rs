@@ -3,7 +3,7 @@
 use serde_json::{Map, Value};
 use shoal_http::config::presets::SitePreset;
 
-use super::presets::{has_forced_lifetime, is_merged, read_keys};
+use super::presets::{has_forced_lifetime, is_merged, read_keys, remove_lifetime_rules};
 use super::{assignment, definition};
 
 /// A key whose value is not what the site's preset fills in today.
@@ -61,7 +61,7 @@ pub fn compare(keys: &Map<String, Value>) -> Vec<PresetDifference> {
     let mut current_preset = expand(read_keys(preset));
     if has_forced_lifetime(keys) {
         earlier_defaults.push(current_preset.clone());
-        current_preset["path"] = Value::Array(Vec::new());
+        remove_lifetime_rules(&mut current_preset["path"]);
     }
     let site = Value::Object(keys.clone());
     let rules = site["path"].as_array().into_iter().flatten();

@@ -61,7 +61,10 @@ pub fn fill_table(table: &mut ListTable<'_>) -> Result<(), (usize, SiteFault)> {
     let preset = SitePreset::find(name).map_err(wrong)?;
     let mut parsed = DeTable::parse(preset.keys).map(Spanned::into_inner).unwrap_or_default();
     if entries.get("ttl").is_some_and(|ttl| ttl.get_ref().get("forced_s").is_some()) {
-        parsed.remove("path");
+        if let Some(DeValue::Array(rules)) = parsed.get_mut("path").map(Spanned::get_mut) {
+            let kept = rules.iter().filter(|rule| rule.get_ref().get("ttl").is_none());
+            *rules = kept.cloned().collect();
+        }
     }
     let merges = !is_complete(|key| entries.contains_key(key));
     for (key, value) in parsed {
@@ -112,10 +115,19 @@ pub(super) fn read_keys(preset: &SitePreset) -> Map<String, Value> {
 /// The keys that the preset has for this site. Its path rules would hide a forced lifetime.
 fn read_keys_for(preset: &SitePreset, site: &Map<String, Value>) -> Map<String, Value> {
     let mut keys = read_keys(preset);
-    if has_forced_lifetime(site) {
-        keys.remove("path");
+    if has_forced_lifetime(site)
+        && let Some(rules) = keys.get_mut("path")
+    {
+        remove_lifetime_rules(rules);
     }
     keys
+}
+
+/// Removes the path rules that set lifetimes from a preset's list.
+pub(super) fn remove_lifetime_rules(rules: &mut Value) {
+    if let Value::Array(rules) = rules {
+        rules.retain(|rule| rule["ttl"].is_null());
+    }
 }
 
 /// Whether the keys of a site have `ttl.forced_s`.

@@ -10,7 +10,7 @@ use http::header::CONNECTION;
 use http::{HeaderMap, HeaderName, Method};
 
 use crate::byte_set::ByteSet;
-use crate::caching::compression;
+use crate::caching::{compression, shared_files};
 use crate::keys::invalidate::is_unsafe;
 use crate::message::hop;
 use crate::rewrite::links;
@@ -51,11 +51,18 @@ impl RoutedRequest<'_> {
             site.identity.remove_headers(headers.to_mut());
         }
         // Only the origin can interpret a `GET` with a body.
-        let uses_cache = (method == Method::GET || method == Method::HEAD)
+        let is_read = (method == Method::GET || method == Method::HEAD)
             && !self.has_body
-            && !site.bypasses(headers)
             && site.upgrade.requested_protocol(headers).is_none();
-        site.cookies.filter(headers, uses_cache);
+        let is_users_file = is_read && shared_files::waives_bypass(site, headers);
+        let bypasses = if is_users_file {
+            site.bypasses_without_login(headers)
+        } else {
+            site.bypasses(headers)
+        };
+        let uses_cache = is_read && !bypasses;
+        // A protected file may need all of its user's cookies.
+        site.cookies.filter(headers, uses_cache && !is_users_file);
         if uses_cache {
             upstream::packages::unify_accept(site, target, headers);
         }

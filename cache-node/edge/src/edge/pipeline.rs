@@ -19,6 +19,7 @@ use hyper::upgrade::OnUpgrade;
 use shoal_http::caching::{downstream, serve};
 use shoal_http::message::chain;
 use shoal_http::message::hop::{self, HeaderLookup};
+use shoal_http::rewrite::campaigns;
 use shoal_http::upstream::{denials, ollama};
 
 use super::Edge;
@@ -308,6 +309,10 @@ async fn answer(
     causes::mark_loop(edge, request, (&uri, &sent), &mut reply);
     // After the filters, since the site's `response_headers` may state a lifetime.
     let status = reply.response.status();
+    if request.uses_cache {
+        let url = (&*request.authority, &*request.target);
+        campaigns::restore_parameters(&request.site, url, status, reply.response.headers_mut());
+    }
     if reply.stale.is_some() && request.policy.digest.is_none() {
         downstream::mark_stale(&request.site, reply.response.headers_mut());
     }

@@ -71,8 +71,10 @@ fn check_selected(found: FoundObject, request: &FetchRequest) -> ReadState {
         return ReadState::Pass;
     };
     let found = found.with_freshness(freshness);
+    let is_outage =
+        matches!(found.lookup, Lookup::Stale(StaleReason::OriginError | StaleReason::OriginSlow));
     if request.fallback.is_none()
-        && !found.is_stale()
+        && !is_outage
         && !AccessEvidence::Lifetime(&request.headers).allows(&request.site, found.head())
     {
         return ReadState::Pass;

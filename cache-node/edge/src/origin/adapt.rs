@@ -21,8 +21,8 @@ use shoal_http::caching::origin_compression::{
 use shoal_http::caching::ttl_bounds::LifetimeBounds;
 use shoal_http::message::digest::DIGEST_HEADERS;
 use shoal_http::message::hop;
-use shoal_http::rewrite::follow;
 use shoal_http::rewrite::json_filter::JsonMemberFilter;
+use shoal_http::rewrite::{follow, pages};
 use shoal_http::site::Site;
 use shoal_http::upstream::{AdaptedRequest, ProbeMethod, packages};
 use shoal_http::uri::resource::ResourceKind;
@@ -51,6 +51,9 @@ impl OriginClient {
         });
         let must_be_content = is_as_site && !site.credentials.listings;
         let again = must_be_content.then(|| request.copy());
+        // A client's signature covers no other path.
+        let has_pages = follows && pages::is_enabled(site) && !policy.is_signed;
+        let for_pages = (has_pages && request.method.is_safe()).then(|| request.copy());
         let bounds = LifetimeBounds::new(site, &request.target, &request.headers);
         let accepted = request.headers.get(ACCEPT_ENCODING).cloned();
         let requested_tag = request.headers.get(IF_NONE_MATCH).cloned();
@@ -67,6 +70,9 @@ impl OriginClient {
             // Release the first response's budget permit before sending another request.
             drop(response);
             response = Box::pin(self.exchange(site, again, follows)).await?;
+        }
+        if let Some(request) = for_pages {
+            response = Box::pin(self.substitute_page(site, request, response)).await?;
         }
         if follows {
             // A `304` and a range do not show the whole response's length.
@@ -106,7 +112,12 @@ impl OriginClient {
         })
     }
 
-    async fn exchange(&self, site: &Site, request: OriginRequest, follows: bool) -> OriginResult {
+    pub(super) async fn exchange(
+        &self,
+        site: &Site,
+        request: OriginRequest,
+        follows: bool,
+    ) -> OriginResult {
         let is_get = request.method == Method::GET;
         let follows =
             follows && (is_get || request.method == Method::HEAD) && request.body.is_none();

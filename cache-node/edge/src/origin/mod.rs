@@ -34,6 +34,7 @@ mod budget;
 mod gzip;
 mod login;
 mod message;
+mod pages;
 mod pools;
 mod routing;
 mod slots;

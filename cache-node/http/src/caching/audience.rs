@@ -2,7 +2,9 @@
 //!
 //! Invariants: only the origin can make the response to a request with credentials public. Neither a
 //! site's lifetime nor `set_cookie = "strip"` widens the audience. A response that sets a cookie is
-//! private to one client, unless `set_cookie` says otherwise.
+//! private to one client, unless `set_cookie` says otherwise, or it is a file from a disk at a site
+//! with `files`. Users with a known session and guests share a page only if the origin or a forced
+//! lifetime says so.
 
 use http::header::{
     AGE, AUTHORIZATION, CACHE_CONTROL, COOKIE, DATE, ETAG, EXPIRES, LAST_MODIFIED, SET_COOKIE, VARY,
@@ -10,16 +12,20 @@ use http::header::{
 use http::{HeaderMap, HeaderName, StatusCode};
 use shoal_proto::ObjectHead;
 
-use super::directives::ResponseDirectives;
+use super::directives::{ResponseDirectives, has_directive};
+use super::file_types::is_file;
 use super::freshness::{ExchangeTimes, freshness};
 use super::response_facts::{NotStorable, ResponseFacts};
 use super::serve::is_ever_fresh;
-use super::vary::LOGIN_HEADERS;
-use crate::config::known_names::{is_analytics_cookie, is_setting_cookie};
+use super::shared_files::is_from_disk;
+use super::vary::{self, LOGIN_HEADERS};
+use crate::config::known_names::{
+    is_analytics_cookie, is_session_name, is_setting_cookie, names_only_workloads,
+};
 use crate::config::options::SetCookie;
 use crate::config::rules::{CachingRules, LifetimeMode};
 use crate::hash::add_part;
-use crate::message::cookies::{retain_cookies, split_cookies};
+use crate::message::cookies::{list_possible_names, retain_cookies, split_cookies};
 use crate::message::{digest, hop};
 use crate::site::Site;
 
@@ -34,14 +40,45 @@ pub enum Audience {
     Client(NotStorable),
 }
 
+/// What a request's cookies say about a session, from the weakest evidence to the strongest.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum SessionEvidence {
+    /// All cookies are shared, or known settings.
+    #[default]
+    None,
+    /// A cookie is unknown.
+    Possible,
+    /// A cookie is in the list of sessions.
+    Known,
+    /// A cookie is in `cookies.bypass`. Only a request for a file uses the cache with it.
+    Declared,
+}
+
+impl SessionEvidence {
+    fn from_cookie(site: &Site, pair: &[u8]) -> Self {
+        if is_shared_cookie(site, pair) {
+            Self::None
+        } else if site.cookies.is_bypass_cookie(pair) {
+            Self::Declared
+        } else if is_setting_cookie(pair) {
+            Self::None
+        } else if list_possible_names(pair).any(is_session_name) {
+            Self::Known
+        } else {
+            Self::Possible
+        }
+    }
+}
+
 /// The headers by which the origin may recognise a request's user: logins, and unknown headers and
 /// cookies, unless the site has them in its key, declares them harmless or does not send them. A client
 /// that sends none of these headers is a *guest*.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientCredentials {
     names: Vec<HeaderName>,
-    /// Some cookie is neither shared nor a known setting.
-    may_have_session: bool,
+    session: SessionEvidence,
+    /// The cookies select no variant of a `public` file. See [`super::shared_files`].
+    ignores_vary_of_files: bool,
 }
 
 impl ClientCredentials {
@@ -55,13 +92,21 @@ impl ClientCredentials {
                 !site.key.has_all_cookies(headers)
                     && !split_cookies(headers).all(|pair| is_shared_cookie(site, pair))
             }
+            _ if names_only_workloads(name, headers) => site.identity.is_listed_credential(name),
             _ => site.identity.may_identify_user(name) && !site.key.headers.contains(name),
         };
         let mut names: Vec<_> = headers.keys().filter(is_credential).cloned().collect();
         names.sort_unstable_by(|one, other| one.as_str().cmp(other.as_str()));
-        let is_known = |pair| is_shared_cookie(site, pair) || is_setting_cookie(pair);
-        let may_have_session = names.contains(&COOKIE) && !split_cookies(headers).all(is_known);
-        Self { names, may_have_session }
+        if !names.contains(&COOKIE) {
+            return Self { names, ..Self::default() };
+        }
+        let evidence = split_cookies(headers).map(|pair| SessionEvidence::from_cookie(site, pair));
+        let is_setting = |pair| is_setting_cookie(pair) && !is_shared_cookie(site, pair);
+        Self {
+            names,
+            session: evidence.max().unwrap_or_default(),
+            ignores_vary_of_files: site.shares_files() && !split_cookies(headers).any(is_setting),
+        }
     }
 
     /// Whether the request has no credentials.
@@ -88,19 +133,22 @@ impl ClientCredentials {
     #[must_use]
     pub fn outside_vary(&self, response: &HeaderMap) -> Self {
         let is_varied = |name: &HeaderName| {
-            hop::members(response, &VARY).any(|it| it.eq_ignore_ascii_case(name.as_ref()))
+            let is_ignored = || {
+                self.ignores_vary_of_files && is_file(response) && has_directive(response, "public")
+            };
+            vary::names(response, name) && !(name == COOKIE && is_ignored())
         };
-        Self {
-            names: self.names.iter().filter(|name| !is_varied(name)).cloned().collect(),
-            may_have_session: self.may_have_session && !is_varied(&COOKIE),
-        }
+        let names = self.names.iter().filter(|name| !is_varied(name)).cloned().collect();
+        if is_varied(&COOKIE) { Self { names, ..Self::default() } } else { Self { names, ..*self } }
     }
 
     /// Removes the credentials from the headers in which they were found.
     pub fn remove(&self, site: &Site, headers: &mut HeaderMap) {
         for name in &self.names {
             if name == COOKIE {
-                retain_cookies(headers, |pair| is_shared_cookie(site, pair));
+                retain_cookies(headers, |it| {
+                    is_shared_cookie(site, it) && site.cookies.stays(it, true)
+                });
             } else {
                 headers.remove(name);
             }
@@ -110,6 +158,11 @@ impl ClientCredentials {
     /// The headers other than `Cookie`.
     pub(super) fn list_headers(&self) -> impl Iterator<Item = &HeaderName> {
         self.names.iter().filter(|name| *name != COOKIE)
+    }
+
+    /// Whether a header other than `Cookie` is known to carry a login.
+    pub(super) fn has_login_header(&self, site: &Site) -> bool {
+        self.list_headers().any(|name| site.identity.is_login(name))
     }
 
     /// Keeps only the cookies.
@@ -134,18 +187,22 @@ impl ClientCredentials {
 }
 
 /// Whether a request for a shared response may have this cookie.
-fn is_shared_cookie(site: &Site, pair: &[u8]) -> bool {
+pub(super) fn is_shared_cookie(site: &Site, pair: &[u8]) -> bool {
     site.key.has_cookie(pair) || is_analytics_cookie(pair) || site.identity.is_harmless_cookie(pair)
 }
 
 /// Whether a response sets a cookie that makes it private to one client. Content with a verified digest
-/// is the same for all, and some registries set a cookie with every response.
+/// is the same for all, and some registries set a cookie with every response. Some applications do so with
+/// every file.
 pub fn sets_personal_cookie(site: &Site, response: &HeaderMap) -> bool {
     let has_digest = || {
         site.rules.lifetimes == LifetimeMode::Immutable
             || (site.origin_authorizes() && site.digests && !digest::stated(response).is_empty())
     };
-    site.rules.set_cookie == SetCookie::Pass && response.contains_key(SET_COOKIE) && !has_digest()
+    site.rules.set_cookie == SetCookie::Pass
+        && response.contains_key(SET_COOKIE)
+        && !has_digest()
+        && !(site.shares_files() && is_from_disk(response))
 }
 
 /// Decides who may get the response to a request with these credentials.
@@ -176,21 +233,35 @@ pub fn decide_audience(
         let reason = if allows_login { NotStorable::Personal } else { NotStorable::Authorization };
         return Audience::Client(reason);
     }
-    let is_for_everybody = !stated.forbids_sharing() && is_fresh_by(&origin_rules) && allows_login;
-    let is_variant =
-        !credentials.has_authorization() && credentials.outside_vary(response.headers).is_empty();
+    let unvaried = credentials.outside_vary(response.headers);
+    let is_file = response.status.is_success() && is_file(response.headers);
+    if is_file && site.shares_files() && !unvaried.is_empty() {
+        return Audience::Client(NotStorable::GuestsOnly);
+    }
+    if credentials.session == SessionEvidence::Declared {
+        return Audience::Client(NotStorable::Session);
+    }
+    // Applications write a bare `max-age` for the user's browser.
+    let is_users_page = !is_file && unvaried.session == SessionEvidence::Known;
+    let is_for_everybody = !stated.forbids_sharing()
+        && is_fresh_by(&origin_rules)
+        && allows_login
+        && (!is_users_page || stated.allows_authorized || stated.targeted);
+    let is_variant = !credentials.has_authorization() && unvaried.is_empty();
     // The origin may rely on its cookie to keep a logged-in user's response out of caches.
     let needs_strip = site.rules.set_cookie == SetCookie::Strip
         && response.headers.contains_key(SET_COOKIE)
         && !stated.allows_authorized;
     // Frameworks add `Vary: Cookie` to a user's own pages. A default lifetime would hide that user's changes.
-    let is_session_page = credentials.may_have_session
+    let is_session_page = credentials.session > SessionEvidence::None
         && rules.forced_ttl_s.is_none()
         && has_site_lifetime(&rules, response.headers);
     if is_variant && is_session_page {
         Audience::Client(NotStorable::Session)
     } else if (is_for_everybody && !needs_strip) || is_variant {
         Audience::Everybody
+    } else if is_users_page && !is_for_everybody && rules.forced_ttl_s.is_none() {
+        Audience::Client(NotStorable::Session)
     } else if is_for_everybody || has_site_lifetime(&rules, response.headers) {
         Audience::Client(NotStorable::GuestsOnly)
     } else {
@@ -207,10 +278,52 @@ pub fn is_only_for_guests(site: &Site, stored: &ObjectHead, request: &HeaderMap)
             && !site.request_headers.changes(&AUTHORIZATION)
             && may_depend_on_account(site, stored);
     }
+    if is_stored_guest_page(site, stored, request) {
+        return true;
+    }
     // An error with only the lifetime of `ttl.min_s`. Its `Vary` cannot list every header with a login.
     stored.status >= StatusCode::BAD_REQUEST.as_u16()
         && stored.headers.iter().any(|it| it.name == "vary" && it.value == LOGIN_HEADERS)
         && !ClientCredentials::find(site, request).is_empty()
+}
+
+/// Like [`is_guest_page`], for a stored response. Most hits need no more than a look at their cookies.
+#[inline]
+pub fn is_stored_guest_page(site: &Site, stored: &ObjectHead, request: &HeaderMap) -> bool {
+    let has_default = site.rules.default_ttl_s.is_some() || !site.rules.negative_ttl_s.is_empty();
+    let is_session = |pair| SessionEvidence::from_cookie(site, pair) >= SessionEvidence::Known;
+    let status = StatusCode::from_u16(stored.status).unwrap_or_default();
+    (has_default || site.shares_files())
+        && request.contains_key(COOKIE)
+        && !(status.is_success() && is_file(stored))
+        && split_cookies(request).any(is_session)
+        && is_guest_page(
+            site,
+            &ClientCredentials::find(site, request),
+            status,
+            &hop::from_stored(&stored.headers),
+        )
+}
+
+/// Whether a guest's response is a page that must not replace that of a client with a session: only the
+/// site's default makes it fresh, or the client's pages bypass the cache.
+pub fn is_guest_page(
+    site: &Site,
+    credentials: &ClientCredentials,
+    status: StatusCode,
+    response: &HeaderMap,
+) -> bool {
+    if site.origin_authorizes() || (status.is_success() && is_file(response)) {
+        return false;
+    }
+    let rules = site.rules.for_status(status);
+    match credentials.session {
+        SessionEvidence::None | SessionEvidence::Possible => false,
+        SessionEvidence::Known => {
+            rules.forced_ttl_s.is_none() && has_site_lifetime(&rules, response)
+        }
+        SessionEvidence::Declared => true,
+    }
 }
 
 /// Whether another account than the site's may get another response: an index may list more versions, and

@@ -8,12 +8,12 @@
 //! saturate. Restrictive directives apply even if their value is malformed, permissive ones only if
 //! it is well-formed. A malformed number of seconds means 0.
 
-use http::header::{CACHE_CONTROL, EXPIRES, PRAGMA};
+use http::header::{CACHE_CONTROL, EXPIRES, LAST_MODIFIED, PRAGMA};
 use http::{HeaderMap, HeaderName};
 use sfv::{BareItem, ListEntry};
 
-use super::surrogate;
 use super::syntax::{delta_seconds, split_unquoted};
+use super::{file_types, surrogate};
 use crate::config::rules::{CachingRules, ClientDirectives, SURROGATE_CONTROL};
 use crate::message::hop::{HeaderLookup, members};
 
@@ -75,13 +75,29 @@ impl ResponseDirectives {
         } else if found.has_no_caching_directive()
             && (found.targeted || !headers.contains_key(EXPIRES))
         {
-            found.max_age = rules.default_ttl_s;
+            let is_misplaced =
+                rules.is_for_files && headers.has_type() && !file_types::is_file(headers);
+            found.max_age = rules.default_ttl_s.filter(|_| !is_misplaced);
             found.is_site_ttl = found.max_age.is_some();
+        } else if let Some(seconds) = found.find_no_cache_lifetime(headers, rules) {
+            found = Self { max_age: Some(seconds), no_cache: false, is_site_ttl: true, ..found };
         }
         let windows = (rules.stale_while_revalidate_s, rules.stale_if_error_s);
         found.stale_while_revalidate = found.stale_while_revalidate.or(windows.0);
         found.stale_if_error = found.stale_if_error.or(windows.1);
         found
+    }
+
+    /// The site's lifetime for code from a disk. Flask and Express want such files validated by default.
+    fn find_no_cache_lifetime(&self, headers: &HeaderMap, rules: &CachingRules) -> Option<u64> {
+        let seconds = rules.default_ttl_s.and(rules.no_cache_ttl_s)?;
+        let is_deliberate = self.forbids_sharing() || self.targeted || self.s_maxage.is_some();
+        let applies = rules.is_for_files
+            && (self.no_cache || self.max_age == Some(0))
+            && !is_deliberate
+            && file_types::is_code(headers)
+            && headers.contains_key(LAST_MODIFIED);
+        applies.then_some(seconds)
     }
 
     /// Whether the response neither states a lifetime nor forbids caching.
@@ -176,6 +192,13 @@ impl RequestDirectives {
         }
         found
     }
+}
+
+/// Whether `Cache-Control` has a directive without a value.
+pub(super) fn has_directive(headers: &HeaderMap, wanted: &str) -> bool {
+    let mut is_found = false;
+    for_each(headers, |(name, _)| is_found |= name.eq_ignore_ascii_case(wanted.as_bytes()));
+    is_found
 }
 
 /// Adds a value; contradictory and malformed ones result in 0 (RFC 9111 section 4.2.1).

@@ -1,4 +1,4 @@
-//! PURE. Tells browsers and other caches that a response is stale.
+//! PURE. Tells browsers and other caches a response's lifetime, or that it is stale.
 //!
 //! `Age` is not enough: nginx ignores it, it is below the lifetime after a soft purge, and a site's
 //! lifetime is not in the headers at all. So a stale response states a lifetime of 0.
@@ -7,15 +7,32 @@
 //! the lifetime of 0.
 
 use http::header::{CACHE_CONTROL, EXPIRES};
-use http::{HeaderMap, HeaderName, HeaderValue};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use shoal_proto::Freshness;
 
 use super::syntax::split_unquoted;
-use crate::message::hop;
+use crate::message::hop::{self, HeaderLookup};
 use crate::site::Site;
 
 /// A directive without a meaning, which caches ignore (RFC 9111 section 5.2.3).
 const RESET: &str = "fresh";
+
+/// Adds the site's `browser_ttl` to content without a lifetime, for which browsers would guess one.
+pub fn add_browser_lifetime(site: &Site, status: StatusCode, headers: &mut HeaderMap) {
+    let ttl = site.browser_ttl;
+    let seconds =
+        if site.rules.is_for_files && !headers.is_html() { ttl.files_s } else { ttl.pages_s };
+    if let Some(seconds) = seconds
+        && matches!(status.as_u16(), 200 | 206 | 304)
+        && headers.get(CACHE_CONTROL).is_none_or(|control| control == RESET)
+        && !headers.contains_key(EXPIRES)
+    {
+        // The response may be one user's, and a cache in front cannot know that.
+        let is_public = site.cookies.removes_all() && !site.origin_authorizes();
+        let audience = if is_public { "" } else { ", private" };
+        hop::set(headers, CACHE_CONTROL, format!("max-age={seconds}{audience}"));
+    }
+}
 
 /// Sets all lifetimes of a response to 0.
 pub fn mark_stale(site: &Site, headers: &mut HeaderMap) {

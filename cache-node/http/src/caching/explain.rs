@@ -76,6 +76,10 @@ pub(super) fn lifetime(
     };
     for (source, seconds) in [
         ("the site's ttl.forced_s".to_owned(), rules.forced_ttl_s.and(site_ttl_s)),
+        (
+            "the site's files.no_cache_s".to_owned(),
+            site_ttl_s.filter(|_| stated.no_cache || stated.max_age.is_some()),
+        ),
         (format!("s-maxage in {field}"), stated.s_maxage),
         (format!("max-age in {field}"), stated.max_age),
     ] {
@@ -92,6 +96,9 @@ pub(super) fn lifetime(
     match site_ttl_s {
         Some(default) if status.is_client_error() || status.is_server_error() => {
             ("the site's ttl.negative_s".to_owned(), default.to_string())
+        }
+        Some(default) if rules.is_for_files => {
+            ("the site's default for files".to_owned(), default.to_string())
         }
         Some(default) => ("the site's ttl.default_s".to_owned(), default.to_string()),
         None => ("not stated: validated each time".to_owned(), String::new()),

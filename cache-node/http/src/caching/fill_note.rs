@@ -12,6 +12,7 @@ use http::StatusCode;
 
 use super::audience::ClientCredentials;
 use super::parts;
+use super::shared_files::is_shared_file;
 use crate::hash::add_part;
 use crate::message::hop::HeaderLookup;
 use crate::message::resume::ResponseHead;
@@ -19,6 +20,10 @@ use crate::site::Site;
 
 /// A longer response is a download, which must be the same for a guest.
 const PAGE_BYTES_MAX: u64 = 1024 * 1024;
+
+/// A longer word or number in a path may be a token.
+const WORD_BYTES_MAX: usize = 15;
+const NUMBER_DIGITS_MAX: usize = 4;
 
 // The compared fields of a response.
 const STATUS: u8 = 1;
@@ -63,8 +68,11 @@ impl FillNote {
         let has_content = status != StatusCode::NOT_MODIFIED;
         let is_html = has_content && headers.is_html();
         let length = find_whole_length(own);
-        // A visitor's page may differ a little from a guest's, but a download with a login may not.
-        let is_exact = length > Some(PAGE_BYTES_MAX) || has_login_header(site, credentials);
+        // A visitor's page may differ a little from a guest's, but a shared file or a download with a
+        // login may not.
+        let is_exact = length > Some(PAGE_BYTES_MAX)
+            || credentials.has_login_header(site)
+            || is_shared_file(site, headers);
         let has = |name: &str| headers.contains_key(name);
         let compared = [
             (IS_HTML, has_content),
@@ -133,11 +141,17 @@ impl FillNote {
 /// Whether even a first request may go as a guest: a path rule with a forced lifetime declares its paths
 /// public. That says nothing about a query, which may be a token that works only once.
 pub fn is_declared_public(site: &Site, target: &str, credentials: &ClientCredentials) -> bool {
-    site.has_public_paths() && !target.contains('?') && !has_login_header(site, credentials)
+    site.has_public_paths() && !target.contains('?') && !credentials.has_login_header(site)
 }
 
-fn has_login_header(site: &Site, credentials: &ClientCredentials) -> bool {
-    credentials.list_headers().any(|name| site.identity.is_login(name))
+/// Whether even a guest's first request may go without its tracking parameters, at a site that ignores
+/// `@tracking`. Its `target` must be one that any crawler could request, and not a link that works only once.
+pub fn is_ordinary_landing_page(site: &Site, target: &str) -> bool {
+    let is_word = |word: &str| {
+        (word.len() <= WORD_BYTES_MAX && word.bytes().all(|byte| byte.is_ascii_lowercase()))
+            || (word.len() <= NUMBER_DIGITS_MAX && word.bytes().all(|byte| byte.is_ascii_digit()))
+    };
+    site.key.ignores_tracking() && target.split(['/', '-', '_', '.']).all(is_word)
 }
 
 fn find_whole_length((status, headers, length): ResponseHead<'_>) -> Option<u64> {

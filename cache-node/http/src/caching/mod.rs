@@ -3,11 +3,13 @@
 //! | module | purpose |
 //! |---|---|
 //! | `audience` | decides who may get a response |
+//! | `file_types` | tells files from pages |
+//! | `shared_files` | decides when logged-in users get the files of guests |
 //! | `storable` | decides which responses may be stored |
 //! | `response_facts` | the types that `audience` and `storable` share |
 //! | `changed_site` | applies a site's current settings to what is stored |
 //! | `serve` | decides how a stored response may be used |
-//! | `downstream` | tells other caches that a response is stale |
+//! | `downstream` | tells browsers and other caches a lifetime, or that a response is stale |
 //! | `fill_note` | what a key's first response means for its next request |
 //! | `directives`, `surrogate` | parse `Cache-Control`, targeted fields and `Surrogate-Control` |
 //! | `syntax` | parses seconds and lists with quoted text |
@@ -34,6 +36,7 @@ pub mod costly_names;
 pub mod directives;
 pub mod downstream;
 pub mod explain;
+pub mod file_types;
 pub mod fill_note;
 pub mod freshness;
 pub mod origin_compression;
@@ -41,6 +44,7 @@ pub mod parts;
 pub(crate) mod remedies;
 mod response_facts;
 pub mod serve;
+pub mod shared_files;
 pub mod storable;
 pub mod surrogate;
 pub mod syntax;

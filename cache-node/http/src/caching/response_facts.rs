@@ -39,7 +39,7 @@ pub enum NotStorable {
     /// probably made for one user.
     #[error("made for one user")]
     Personal,
-    /// The response varies by a user's cookie, and has only the site's default lifetime.
+    /// The request had the cookie of a session, and the origin does not declare the page public.
     #[error("made for one session")]
     Session,
     /// The request had credentials, and the response needs the site's lifetime or `set_cookie`. The

@@ -95,7 +95,13 @@ impl LifetimeBounds {
         if seconds == left_s && !(is_public && (facts.never_stale || has_windows)) {
             return;
         }
-        let mut control = format!("max-age={seconds}");
+        // Browsers must not begin to keep a page whose lifetime was only for shared caches.
+        let is_for_caches = site.ttl.min_s.is_none()
+            && stated.s_maxage.is_some()
+            && stated.max_age.is_none()
+            && !stated.targeted;
+        let name = if is_for_caches { "s-maxage" } else { "max-age" };
+        let mut control = format!("{name}={seconds}");
         if stated.allows_authorized {
             control.push_str(", public");
         }
@@ -202,6 +208,13 @@ mod tests {
         ] {
             assert_eq!(bound(keys, "", status, response), headers(expected), "{status} {response}");
         }
+    }
+
+    #[test]
+    fn a_shortened_lifetime_for_shared_caches_does_not_reach_browsers() {
+        let keys = "ttl = { max_s = 60, stale_despite_s_maxage = true }";
+        let bounded = bound(keys, "", 200, "cache-control: s-maxage=31536000");
+        assert_eq!(bounded, headers("cache-control: s-maxage=60, public"));
     }
 
     #[test]

@@ -24,7 +24,7 @@ use shoal_proto::{Header, ObjectHead, ObjectKey};
 use super::syntax::split_unquoted;
 use crate::hash::{add_part, to_key};
 use crate::message::codings;
-use crate::message::hop::{VARIANT_HEADER, is_alias};
+use crate::message::hop::{VARIANT_HEADER, is_alias, members};
 
 /// In a mark: the request accepted gzip.
 const ACCEPTED_GZIP: &str = "gzip";
@@ -55,6 +55,11 @@ fn stored_vary(stored: &[Header]) -> Option<Vec<HeaderName>> {
 /// Whether a stored response varies by this request header.
 pub fn varies_by(stored: &ObjectHead, name: &HeaderName) -> bool {
     stored_vary(&stored.headers).is_none_or(|names| names.contains(name))
+}
+
+/// Whether the `Vary` of a response names this request header.
+pub(super) fn names(response: &HeaderMap, name: &HeaderName) -> bool {
+    members(response, &http::header::VARY).any(|it| it.eq_ignore_ascii_case(name.as_ref()))
 }
 
 /// The `Vary` of a stored response after a `304`: the union of both lists. The response was

@@ -20,7 +20,7 @@ pub(crate) const TTL_S_MAX: u64 = 10 * 366 * 86_400;
 pub struct KeyConfig {
     /// Query parameters in the cache key: `"all"`, `"none"`, or a list of names.
     pub query: QueryConfig,
-    /// Query parameters to leave out; `*` matches any text.
+    /// Query parameters to leave out; `*` matches any text, and `@tracking` those of campaigns.
     pub ignore: Vec<String>,
     /// Ignore the order of query parameters.
     pub sort: bool,

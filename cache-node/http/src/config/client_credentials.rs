@@ -150,6 +150,11 @@ impl IdentityRules {
         self.classify(name) == Some(NameKind::Login)
     }
 
+    /// Whether the site itself lists a header as a credential.
+    pub(crate) fn is_listed_credential(&self, name: &HeaderName) -> bool {
+        self.credential_headers.contains(name)
+    }
+
     /// Whether a header may identify the client.
     pub(super) fn is_identity(&self, name: &HeaderName) -> bool {
         self.classify(name) != Some(NameKind::Harmless)

@@ -2,8 +2,9 @@
 //! removed before the cache key is computed and the origin is contacted.
 //!
 //! Invariants: a cookie that `bypass` names is never removed, so the decision to bypass is the same
-//! before and after removal. `keep` applies only to requests that use the cache, because logins and
-//! forms need cookies that no shared page depends on.
+//! before and after removal. `keep` and `strip` apply only to requests that use the cache, because
+//! logins and forms need cookies that no shared page depends on. `@sessions` is a guess, so it yields to
+//! a site's `drop` and `harmless`.
 
 use std::borrow::Cow;
 
@@ -13,7 +14,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::errors::InvalidKey;
-use super::known_names::{ANALYTICS, is_analytics_name};
+use super::known_names::{ANALYTICS, SESSIONS, is_analytics_name, is_session_name};
 use super::lists::read_list;
 use crate::message::cookies::{
     cookie_name, list_possible_names, may_match_name, retain_cookies, split_cookies,
@@ -36,6 +37,9 @@ pub struct CookiesConfig {
     /// Cookies to remove from all requests.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub drop: Vec<String>,
+    /// Cookies to remove only from requests that use the cache.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub strip: Vec<String>,
     /// The only cookies that stay in requests that use the cache; `[]` removes all.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keep: Option<Vec<String>>,
@@ -61,6 +65,7 @@ impl CookiesConfig {
         for (field, list) in [
             ("cookies.bypass", self.bypass.as_slice()),
             ("cookies.drop", self.drop.as_slice()),
+            ("cookies.strip", self.strip.as_slice()),
             ("cookies.keep", self.keep.as_deref().unwrap_or_default()),
             ("cookies.harmless", self.harmless.as_slice()),
         ] {
@@ -73,13 +78,27 @@ impl CookiesConfig {
     }
 
     /// Whether a request has a cookie that makes it bypass the cache.
-    pub(crate) fn bypasses(&self, headers: &HeaderMap) -> bool {
+    #[cfg(test)]
+    fn bypasses(&self, headers: &HeaderMap) -> bool {
         self.has_bypass_cookie(headers) || self.resembles_dropped_cookie(headers)
     }
 
     /// Whether a request has a cookie of `bypass`.
     pub(crate) fn has_bypass_cookie(&self, headers: &HeaderMap) -> bool {
-        !self.bypass.is_empty() && split_cookies(headers).any(|it| may_contain(&self.bypass, it))
+        !self.bypass.is_empty() && split_cookies(headers).any(|it| self.is_bypass_cookie(it))
+    }
+
+    /// Whether some origin may find a cookie of `bypass` in a pair.
+    pub(crate) fn is_bypass_cookie(&self, pair: &[u8]) -> bool {
+        let is_exempt = |name: &[u8]| {
+            let named = self.drop.iter().chain(&self.harmless).filter(|it| *it != "*");
+            named.map(std::slice::from_ref).any(|it| is_listed(it, name))
+        };
+        list_possible_names(pair).any(|name| {
+            let applies =
+                |glob: &String| may_name(glob, name) && !(glob == SESSIONS && is_exempt(name));
+            self.bypass.iter().any(applies)
+        })
     }
 
     /// Whether a request has another spelling of a dropped name. That may be a cookie of its own,
@@ -95,17 +114,19 @@ impl CookiesConfig {
     }
 
     /// Whether the origin gets a cookie.
-    pub(super) fn stays(&self, pair: &[u8], uses_cache: bool) -> bool {
+    pub(crate) fn stays(&self, pair: &[u8], uses_cache: bool) -> bool {
         let keep = if uses_cache { self.keep.as_deref() } else { None };
         let name = cookie_name(pair);
-        (keep.is_none_or(|keep| is_listed(keep, name)) && !is_listed(&self.drop, name))
-            || may_contain(&self.bypass, pair)
+        let is_removed =
+            is_listed(&self.drop, name) || (uses_cache && is_listed(&self.strip, name));
+        (keep.is_none_or(|keep| is_listed(keep, name)) && !is_removed)
+            || self.is_bypass_cookie(pair)
     }
 
-    /// Removes the cookies that the origin must not get. `keep` applies if the request uses the
-    /// cache.
+    /// Removes the cookies that the origin must not get. `keep` and `strip` apply if the request
+    /// uses the cache.
     pub(crate) fn filter(&self, headers: &mut Cow<'_, HeaderMap>, uses_cache: bool) {
-        if self.drop.is_empty() && (self.keep.is_none() || !uses_cache) {
+        if self.drop.is_empty() && ((self.keep.is_none() && self.strip.is_empty()) || !uses_cache) {
             return;
         }
         let stays = |pair: &[u8]| self.stays(pair, uses_cache);
@@ -153,6 +174,7 @@ impl CookiesConfig {
             |own: &[String], others: &[String]| own.iter().any(|it| !others.contains(it));
         has_more(&self.bypass, &other.bypass)
             || has_more(&self.drop, &other.drop)
+            || has_more(&self.strip, &other.strip)
             || has_more(&other.harmless, &self.harmless)
     }
 }
@@ -172,16 +194,21 @@ fn is_regular_expression(pattern: &str) -> bool {
 /// Whether some origin may find a cookie of the patterns in a pair. A pattern such as `*session*` is
 /// meant for logins, and does not match Hotjar's `_hjSession_1`.
 pub(crate) fn may_contain(patterns: &[String], pair: &[u8]) -> bool {
-    let matches = |glob: &str, name: &[u8]| match glob {
+    list_possible_names(pair).any(|name| patterns.iter().any(|glob| may_name(glob, name)))
+}
+
+fn may_name(glob: &str, name: &[u8]) -> bool {
+    match glob {
         ANALYTICS => is_analytics_name(name),
+        SESSIONS => is_session_name(name),
         _ => may_match_name(glob, name) && !(glob.starts_with('*') && is_analytics_name(name)),
-    };
-    list_possible_names(pair).any(|name| patterns.iter().any(|glob| matches(glob, name)))
+    }
 }
 
 /// Whether some origin may read one cookie's name as matching both patterns.
 pub(super) fn may_overlap(one: &str, other: &str) -> bool {
-    let is_name = |pattern: &str| !pattern.contains('*') && pattern != ANALYTICS;
+    let is_name =
+        |pattern: &str| !pattern.contains('*') && ![ANALYTICS, SESSIONS].contains(&pattern);
     let matches = |pattern: &str, name: &str| may_contain(&[pattern.to_owned()], name.as_bytes());
     let begins_like = |pattern: &str, other: &str| {
         let start = pattern.split_once('*').map_or("", |(start, _)| start);
@@ -190,6 +217,7 @@ pub(super) fn may_overlap(one: &str, other: &str) -> bool {
     match (is_name(one), is_name(other)) {
         (true, _) => matches(other, one),
         (_, true) => matches(one, other),
+        _ if [one, other].contains(&SESSIONS) => ![one, other].contains(&ANALYTICS),
         _ => begins_like(one, other) || begins_like(other, one),
     }
 }
@@ -198,6 +226,7 @@ pub(super) fn may_overlap(one: &str, other: &str) -> bool {
 pub(super) fn is_listed(patterns: &[String], name: &[u8]) -> bool {
     patterns.iter().any(|pattern| match pattern.as_str() {
         ANALYTICS => is_analytics_name(name),
+        SESSIONS => is_session_name(name),
         _ => glob_matches_by(pattern.as_bytes(), name, u8::eq),
     })
 }
@@ -260,6 +289,7 @@ mod tests {
         let sent = headers(&["_ga=1; lang=de", "csrf=a=b"]);
         for (text, cached, passed) in [
             ("drop = [\"_g*\"]", &["lang=de; csrf=a=b"][..], &["lang=de; csrf=a=b"][..]),
+            ("strip = [\"@analytics\"]", &["lang=de; csrf=a=b"], &["_ga=1; lang=de", "csrf=a=b"]),
             ("keep = [\"lang\"]", &["lang=de"], &["_ga=1; lang=de", "csrf=a=b"]),
             ("keep = []\ndrop = [\"_ga\"]", &[], &["lang=de; csrf=a=b"]),
             ("keep = [\"lang\"]\ndrop = [\"*\"]", &[], &[]),
@@ -274,6 +304,22 @@ mod tests {
         let mut unchanged = Cow::Borrowed(&sent);
         rules("drop = [\"x\"]").filter(&mut unchanged, true);
         assert!(matches!(unchanged, Cow::Borrowed(_)));
+    }
+
+    #[test]
+    fn the_list_of_sessions_yields_to_drop_and_harmless() {
+        let sent = headers(&["chat_session=1"]);
+        for (more, bypasses) in [
+            ("", true),
+            ("keep = []", true),
+            ("drop = ['*']", true),
+            ("drop = ['chat_*']", false),
+            ("harmless = ['chat_session']", false),
+        ] {
+            let rules = rules(&format!("bypass = ['@sessions']\n{more}"));
+            assert_eq!(rules.bypasses(&sent), bypasses, "{more}");
+            assert!(rules.bypasses(&headers(&["chat_session=1, sid=2"])), "{more}");
+        }
     }
 
     #[test]

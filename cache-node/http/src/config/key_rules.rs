@@ -10,6 +10,7 @@ use shoal_proto::ObjectKey;
 use super::cache_options::KeyConfig;
 use super::client_credentials::IdentityRules;
 use super::errors::InvalidSetting;
+use super::known_names::{TRACKING, find_tracking_pattern};
 use super::lists::{header_name, read_list};
 use super::query::{QueryConfig, QueryKeyword};
 use crate::hash::{add_part, to_key};
@@ -53,6 +54,11 @@ impl KeyRules {
         self.query.is_some() || !self.ignore.is_empty() || self.sort
     }
 
+    /// Whether `ignore` has the list of tracking parameters.
+    pub(crate) fn ignores_tracking(&self) -> bool {
+        self.ignore.iter().any(|glob| glob == TRACKING)
+    }
+
     fn filter_query<'a>(&self, target: &'a str) -> Cow<'a, str> {
         let Some((path, query)) = target.split_once('?') else {
             return Cow::Borrowed(target);
@@ -63,7 +69,11 @@ impl KeyRules {
         let is_in_key = |pair: &&str| {
             let name = parameter(pair);
             let named = self.query.as_ref().is_none_or(|names| names.contains(&*name));
-            named && !self.ignore.iter().any(|glob| glob_matches(glob, &name))
+            let ignores = |glob: &String| match glob.as_str() {
+                TRACKING => find_tracking_pattern(&name).is_some(),
+                _ => glob_matches(glob, &name),
+            };
+            named && !self.ignore.iter().any(ignores)
         };
         let mut pairs: Vec<&str> = query.split('&').filter(is_in_key).collect();
         if self.sort {
@@ -204,6 +214,7 @@ mod tests {
         let ignore = "ignore = [\"utm_*\", \"fbclid\"]\nsort = true";
         assert_eq!(filtered(ignore, "/a?utm_source=x&b=2&a=9&a=1&fbclid=z"), "/a?a=9&a=1&b=2");
         assert_eq!(filtered(ignore, "/a"), "/a");
+        assert_eq!(filtered("ignore = ['@tracking']", "/a?gclid=1&v=2&utm_id=3"), "/a?v=2");
         assert_eq!(
             filtered(ignore, "/a?%75tm_source=x&%62=2&a=9"),
             "/a?a=9&%62=2",

@@ -16,6 +16,7 @@
 //! | `amounts` | times and sizes, with or without a unit |
 //! | `lists`, `path_patterns` | parse lists of names, and prefixes and globs |
 //! | `cache_options` | what is cached, under which key, and for how long |
+//! | `web_options` | the files and pages of web sites, and what browsers are told |
 //! | `header_edits` | headers to set and to remove |
 //! | `health` | health checks of origins |
 //! | `options` | exports the types of optional settings |
@@ -88,3 +89,4 @@ pub(crate) mod site_config;
 pub(crate) mod site_credentials;
 pub(crate) mod tls;
 pub mod void_patterns;
+pub(crate) mod web_options;

@@ -39,10 +39,14 @@ impl PathConfig {
             site.credentials = CredentialsConfig::default();
             site.origin_tls = site.origin_tls.for_other_hosts();
             site.request_headers.set.clear();
+            site.pages.fallback = None;
         }
         if rule.host_header.is_some() || rule.origin_host.is_some() {
             site.host_header = rule.host_header.unwrap_or(HostHeader::Origin);
             site.origin_host = rule.origin_host.take();
+        }
+        if rule.ttl.as_ref().is_some_and(|ttl| ttl.default_s.is_some()) {
+            site.files.default_s = None;
         }
         if site.preset.is_some() {
             rule.ttl = rule.ttl.map(|ttl| ttl.with_stale_settings(&site.ttl));

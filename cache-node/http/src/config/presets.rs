@@ -5,14 +5,26 @@
 //! has written. The tables in [`MERGED_TABLES`] are filled in key by key; any other table counts as one
 //! key. Deny rules do not replace the preset's path rules.
 //!
-//! Decided: a preset's path rules only set lifetimes, and would hide the site's `ttl.forced_s`. A site with
-//! that key therefore gets none. A stored site keeps its rules, or an upgrade would begin to share files
+//! Decided: a preset's path rules that set lifetimes would hide the site's `ttl.forced_s`. A site with
+//! that key therefore gets none of these. A stored site keeps its rules, or an upgrade would begin to share files
 //! that are marked as private.
 
 use std::sync::LazyLock;
 
 /// The tables that are merged key by key: the preset fills in the keys that the user has not set.
-pub const MERGED_TABLES: [&str; 2] = ["rights", "ttl"];
+pub const MERGED_TABLES: [&str; 11] = [
+    "browser_ttl",
+    "bypass_if",
+    "compress",
+    "cookies",
+    "files",
+    "forwarded",
+    "key",
+    "pages",
+    "rights",
+    "ttl",
+    "upgrade",
+];
 
 /// A kind of upstream.
 #[derive(Debug)]
@@ -90,7 +102,7 @@ mod tests {
 
     #[test]
     fn every_preset_is_a_valid_site() {
-        assert!(PRESETS.len() == 13 && PRESETS.is_sorted_by_key(|preset| preset.name));
+        assert!(PRESETS.len() == 18 && PRESETS.is_sorted_by_key(|preset| preset.name));
         for preset in &*PRESETS {
             let site = read(preset);
             assert!(site.origin.starts_with("http"), "{}", preset.name);

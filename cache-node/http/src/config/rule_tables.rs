@@ -28,6 +28,9 @@ pub struct RuleCookies {
     /// Further cookies to remove from all requests; `[]` for none, not even the site's.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub drop: Option<Vec<String>>,
+    /// Further cookies to remove from requests that use the cache; `[]` for none, not even the site's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub strip: Option<Vec<String>>,
     /// The only cookies that stay in requests that use the cache, instead of the site's; `[]` removes all.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keep: Option<Vec<String>>,
@@ -103,6 +106,9 @@ impl RuleCookies {
                 !named.contains(it) && !is_dropped(it) && is_kept(it) != Some(false)
             }),
             drop: add_lists(self.drop.as_deref(), &site.drop, |it| {
+                !named.contains(it) && is_kept(it) != Some(true)
+            }),
+            strip: add_lists(self.strip.as_deref(), &site.strip, |it| {
                 !named.contains(it) && is_kept(it) != Some(true)
             }),
             keep: self.keep.clone().or_else(|| {

@@ -77,6 +77,11 @@ pub struct CachingRules {
     /// Lifetime in seconds if the origin states none; applies to the heuristically cacheable
     /// statuses of RFC 9110 section 15.1.
     pub default_ttl_s: Option<u64>,
+    /// The path is that of a file, so a page in its place gets no default lifetime.
+    pub is_for_files: bool,
+    /// Lifetime in seconds of a style, script or font that the origin wants validated for each use. It
+    /// applies only together with a default lifetime.
+    pub no_cache_ttl_s: Option<u64>,
     /// Lifetime in seconds, whatever the origin states.
     pub forced_ttl_s: Option<u64>,
     /// Lifetimes of errors in seconds by status or class, such as `5xx`, if the origin states none.
@@ -105,6 +110,8 @@ impl Default for CachingRules {
             unclear_age: UnclearAge::default(),
             client_directives: ClientDirectives::default(),
             default_ttl_s: None,
+            is_for_files: false,
+            no_cache_ttl_s: None,
             forced_ttl_s: None,
             negative_ttl_s: BTreeMap::new(),
             forces_not_found: false,
@@ -153,7 +160,7 @@ impl CachingRules {
         let default_ttl_s = self.negative_ttl_s.get(status.as_str()).or_else(class_ttl).copied();
         let is_forced = self.forces_not_found && status == StatusCode::NOT_FOUND;
         let forced_ttl_s = if is_forced { default_ttl_s } else { None };
-        Cow::Owned(Self { default_ttl_s, forced_ttl_s, ..self.clone() })
+        Cow::Owned(Self { default_ttl_s, forced_ttl_s, is_for_files: false, ..self.clone() })
     }
 
     /// Whether `Surrogate-Control` is honoured, which is announced to origins.

@@ -29,6 +29,7 @@ use super::rule_tables::{self, RuleBypassConditions, RuleCookies, RuleKey};
 use super::rules::{self, ClientDirectives, UnclearAge};
 use super::signed_urls::SignedUrlsConfig;
 use super::tls::OriginTls;
+use super::web_options::{BrowserTtlConfig, FilesConfig, PagesConfig};
 
 /// The host in `Host` headers for the origin.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema, Serialize)]
@@ -47,7 +48,7 @@ pub enum HostHeader {
 pub struct SiteConfig {
     /// The site's name: up to 128 letters, digits, `-`, `_` and `.`.
     pub name: String,
-    /// The kind of upstream, such as `registry` or `pypi`. Its settings fill in unset keys.
+    /// The kind of upstream, such as `app`, `registry` or `pypi`. Its settings fill in unset keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-manual" = "upstreams.md"))]
     pub preset: Option<String>,
@@ -157,6 +158,18 @@ pub struct SiteConfig {
     #[serde(default)]
     #[schemars(extend("x-manual" = "caching.md#set-lifetimes"))]
     pub ttl: TtlConfig,
+    /// Which paths are files, and their lifetimes; none by default.
+    #[serde(default, skip_serializing_if = "origins::is_default")]
+    #[schemars(extend("x-manual" = "web-sites.md#files"))]
+    pub files: FilesConfig,
+    /// The lifetimes that browsers get if the origin states none.
+    #[serde(default, skip_serializing_if = "origins::is_default")]
+    #[schemars(extend("x-manual" = "web-sites.md#static-sites"))]
+    pub browser_ttl: BrowserTtlConfig,
+    /// The pages for folders and for unknown paths.
+    #[serde(default, skip_serializing_if = "origins::is_default")]
+    #[schemars(extend("x-manual" = "web-sites.md#static-sites"))]
+    pub pages: PagesConfig,
     /// Headers to `set` and `remove` in requests to the origin, except framing, hop-by-hop, `Range`
     /// and conditional headers.
     #[serde(default)]
@@ -292,7 +305,7 @@ macro_rules! define_path_config {
             #[serde(skip_serializing_if = "Option::is_none")]
             #[serde(deserialize_with = "rule_tables::read_rule_key")]
             pub key: Option<RuleKey>,
-            /// Replaces the site's `cookies`, but keeps its `bypass`, `drop` and `keep`.
+            /// Replaces the site's `cookies`, but keeps its `bypass`, `drop`, `strip` and `keep`.
             #[serde(skip_serializing_if = "Option::is_none")]
             pub cookies: Option<RuleCookies>,
             /// A budget of its own, with the site's limits where it sets none; `{}` for no limits.
@@ -346,12 +359,14 @@ define_path_config! {
     balance: Balance,
     #[serde(deserialize_with = "amounts::millis")]
     between_bytes_timeout_ms: u64,
+    browser_ttl: BrowserTtlConfig,
     buffer: BufferConfig,
     client_directives: ClientDirectives,
     compress: CompressConfig,
     #[serde(deserialize_with = "amounts::millis")]
     connect_timeout_ms: u64,
     error_pages: BTreeMap<String, String>,
+    files: FilesConfig,
     #[serde(deserialize_with = "amounts::millis")]
     first_byte_timeout_ms: u64,
     follow: Vec<String>,
@@ -362,6 +377,7 @@ define_path_config! {
     max_upload_bytes: u64,
     methods: Vec<String>,
     more_origins: Vec<String>,
+    pages: PagesConfig,
     parts: InParts,
     rewrite_redirects: bool,
     serve_when_cut_off: bool,

@@ -44,10 +44,20 @@ pub(crate) fn list_possible_names(pair: &[u8]) -> impl Iterator<Item = &[u8]> {
 /// Whether some origin may read a name as one that `glob` matches. ASP.NET ignores letter case, PHP
 /// reads `.` as `_` and `a[b]` as `a`, and several servers decode names or trim Unicode spaces.
 pub(crate) fn may_match_name(glob: &str, name: &[u8]) -> bool {
+    may_match_any_name([glob].into_iter(), name)
+}
+
+/// Like [`may_match_name`], for several patterns.
+pub(crate) fn may_match_any_name<'a>(
+    globs: impl Iterator<Item = &'a str> + Clone,
+    name: &[u8],
+) -> bool {
     let is_separator = |byte: &u8| b"_. +[".contains(byte);
     let is_alike =
         |a: &u8, b: &u8| a.eq_ignore_ascii_case(b) || (is_separator(a) && is_separator(b));
-    let matches = |reading: &[u8]| glob_matches_by(glob.as_bytes(), reading, is_alike);
+    let matches = |reading: &[u8]| {
+        globs.clone().any(|glob| glob_matches_by(glob.as_bytes(), reading, is_alike))
+    };
     if matches(name) {
         return true;
     }

@@ -32,7 +32,7 @@ const KEPT: u8 = 1 << 6;
 const CONDITION: u8 = 1 << 7;
 
 /// The headers with one or more of these properties.
-static SPECIAL: [(&str, u8); 64] = [
+static SPECIAL: [(&str, u8); 68] = [
     ("age", NO_TRAILER | FIXED),
     ("authorization", NO_TRAILER | KEPT),
     ("cache-control", NO_TRAILER | KEPT),
@@ -77,6 +77,10 @@ static SPECIAL: [(&str, u8); 64] = [
     ("vary", NO_TRAILER | KEPT),
     ("via", OVERRIDE | FIXED),
     ("www-authenticate", NO_TRAILER),
+    ("x-envoy-original-host", OVERRIDE),
+    ("x-envoy-original-method", OVERRIDE),
+    ("x-envoy-original-path", OVERRIDE),
+    ("x-envoy-original-url", OVERRIDE),
     ("x-forwarded-for", CLIENT),
     ("x-forwarded-host", OVERRIDE),
     ("x-forwarded-path", OVERRIDE),

@@ -194,10 +194,11 @@ fn follow_at_origin(site: &Site, origin: Option<&OriginUrl>, target: String) -> 
 }
 
 /// The other host to which a response redirects its client, bypassing the cache. Always `None` for
-/// sites without a preset or `follow`: their redirects usually lead to other pages, not to their
+/// web sites, and others without a preset or `follow`: their redirects usually lead to other pages, not to their
 /// own content.
 pub fn find_bypass(site: &Site, status: StatusCode, headers: &HeaderMap) -> Option<OriginUrl> {
-    if !status.is_redirection() || !(is_enabled(site) || site.preset.is_some()) {
+    let is_mirror = site.preset.is_some() && !site.files.is_enabled();
+    if !status.is_redirection() || !(is_enabled(site) || is_mirror) {
         return None;
     }
     let from = RequestDestination { other_host: None, target: "/".to_owned() };

@@ -26,6 +26,7 @@ use crate::config::routing::OriginRouting;
 use crate::config::rules::{CachingRules, LifetimeMode};
 use crate::message::store_headers;
 use crate::uri::address::canonical;
+use crate::uri::pattern::PathPattern;
 use registries::{MirroredRegistry, SelectedRegistry};
 
 mod path_rules;
@@ -63,6 +64,10 @@ pub struct Site {
     pub(crate) rule: MatchedRule,
     /// For URLs that name the digest of their content.
     pub(crate) immutable: Option<Arc<Self>>,
+    /// The paths of `files`.
+    pub(crate) file_paths: Vec<PathPattern>,
+    /// For these paths.
+    pub(crate) for_files: Option<Arc<Self>>,
     /// This variant targets a host other than the site's own origins.
     is_other_host: bool,
     /// This variant is for a path whose possible interpretations select conflicting rules.
@@ -158,7 +163,7 @@ impl Site {
         self.access == Access::Origin
     }
 
-    /// Computes the settings' stamp, and derives the variants for registries and digests. `config` is the
+    /// Computes the settings' stamp, and derives the variants for registries, digests and files. `config` is the
     /// whole site.
     fn with_variants(
         self,
@@ -168,7 +173,7 @@ impl Site {
     ) -> Self {
         let site = self.with_stamp();
         let earlier_changes = site.earlier_changes | first.find_changes(config, &site);
-        Self { earlier_changes, ..site }.with_registries(registries).with_digests()
+        Self { earlier_changes, ..site }.with_registries(registries).with_digests().with_files()
     }
 
     /// Computes the stamp of the final settings.
@@ -188,6 +193,26 @@ impl Site {
             Arc::new(Self { rules, parts: InParts::Off, ..self.clone() })
         });
         Self { immutable, ..self }
+    }
+
+    /// Adds the settings for the paths of `files`.
+    fn with_files(self) -> Self {
+        let for_files = self.files.is_enabled().then(|| {
+            let rules = CachingRules {
+                is_for_files: true,
+                default_ttl_s: self.files.default_s.or(self.rules.default_ttl_s),
+                no_cache_ttl_s: self.files.no_cache_s,
+                ..self.rules.clone()
+            };
+            Arc::new(Self { rules, ..self.clone() })
+        });
+        Self { for_files, ..self }
+    }
+
+    /// Whether clients with credentials get the files of guests. See [`crate::caching::shared_files`].
+    #[inline]
+    pub fn shares_files(&self) -> bool {
+        self.files.is_enabled() && !self.origin_authorizes() && !self.credentials.is_open_to_all()
     }
 
     /// The variant of the site for a request to another host: the same limits, without the headers,
@@ -235,8 +260,13 @@ impl Site {
 
     /// Whether a request with these headers bypasses the cache.
     pub fn bypasses(&self, headers: &HeaderMap) -> bool {
+        self.cookies.has_bypass_cookie(headers) || self.bypasses_without_login(headers)
+    }
+
+    /// Like [`Site::bypasses`], for a request to which `cookies.bypass` does not apply.
+    pub(crate) fn bypasses_without_login(&self, headers: &HeaderMap) -> bool {
         self.bypass
-            || self.cookies.bypasses(headers)
+            || self.cookies.resembles_dropped_cookie(headers)
             || self.bypass_if.find_header(headers).is_some()
             || store_headers::needs_store(headers)
     }

@@ -185,11 +185,14 @@ fn describe_set_headers(site: &Site) -> Vec<String> {
 fn describe_exchange(site: &Site) -> Vec<String> {
     let mut parts = describe_request_edits(site);
     parts.extend(site.ttl.min_s.map(|seconds| format!("min_s {seconds}")));
+    parts.extend(list("pages.index", site.pages.index.as_deref()));
+    parts.extend(list("pages.fallback", site.pages.fallback.as_deref()));
     let forwarded = &site.config.forwarded;
     let flags = [
         ("x-forwarded", forwarded.send == ForwardedHeaders::XForwarded),
         ("forwarded", forwarded.send == ForwardedHeaders::Forwarded),
         ("shared_address", forwarded.shared_address),
+        ("files", site.files.is_enabled()),
         ("strip", site.rules.set_cookie == SetCookie::Strip),
         ("store", site.rules.set_cookie == SetCookie::Store),
     ];
@@ -220,5 +223,8 @@ fn describe_credentials(site: &Site) -> Vec<String> {
 
 /// A difference in this group only makes nodes compute the lifetime again, so its form may change.
 fn describe_lifetimes(site: &Site) -> Vec<String> {
-    vec![format!("{:?} {:?} {:?}", site.ttl, site.rules.targeted, site.rules.unclear_age)]
+    let mut parts =
+        vec![format!("{:?} {:?} {:?}", site.ttl, site.rules.targeted, site.rules.unclear_age)];
+    parts.extend(site.files.is_enabled().then(|| format!("{:?}", site.files)));
+    parts
 }

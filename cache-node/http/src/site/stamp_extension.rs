@@ -212,6 +212,7 @@ fn describe_exclusions(site: &Site) -> Vec<String> {
     [
         list("cookies.bypass", site.cookies.bypass.iter().map(String::as_str)),
         list("cookies.drop", site.cookies.drop.iter().map(String::as_str)),
+        list("cookies.strip", site.cookies.strip.iter().map(String::as_str)),
         list("cookies.keep", kept.as_deref()),
         list("bypass_if.query", site.bypass_if.query.iter().map(String::as_str)),
         list("bypass_if.headers", site.bypass_if.headers.iter().map(String::as_str)),

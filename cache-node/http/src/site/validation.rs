@@ -136,6 +136,8 @@ fn read_rules(config: &SiteConfig, faults: &mut SiteErrors) -> CachingRules {
         unclear_age: config.unclear_age,
         client_directives: config.client_directives,
         default_ttl_s: ttl.default_s,
+        is_for_files: false,
+        no_cache_ttl_s: None,
         forced_ttl_s: ttl.forced_s,
         negative_ttl_s: ttl.negative_s.clone(),
         forces_not_found: ttl.forced_s > Some(0) && config.credentials.everyone_may_read,
@@ -187,6 +189,8 @@ fn build(
         paths: Vec::new(),
         deny: Arc::default(),
         immutable: None,
+        file_paths: faults.unwrap_or_record("files", config.files.read()),
+        for_files: None,
         rule: MatchedRule::new(rule),
         is_other_host: false,
         is_ambiguous: false,
@@ -250,6 +254,8 @@ fn check_tables(config: &SiteConfig, entries_max: usize, faults: &mut SiteErrors
     config.buffer.check(faults);
     config.origin_tls.check(faults);
     config.https.check(faults);
+    config.browser_ttl.check(faults);
+    config.pages.check(faults);
     check_error_pages(&config.error_pages, faults);
     config.compress.check(config.access, faults);
 }

@@ -1,5 +1,5 @@
 //! PURE. Selects the variant of a site for a request target: by path rule, by registry, by query, and
-//! by whether the target names a digest.
+//! by whether the target names a digest or a file.
 //!
 //! Invariant: a path rule applies only if every reading (possible interpretation) of the path selects
 //! it. Otherwise no lifetime of the site applies, and the request bypasses the cache if one of the
@@ -21,7 +21,9 @@ impl Site {
     }
 
     fn for_path(self: Arc<Self>, target: &str) -> Arc<Self> {
-        let select = |site: Arc<Self>| site.registry_for(target).unwrap_or(site).for_digest(target);
+        let select = |site: Arc<Self>| {
+            site.registry_for(target).unwrap_or(site).for_digest(target).for_file(target)
+        };
         if self.paths.is_empty() {
             return select(self);
         }
@@ -111,6 +113,13 @@ impl Site {
         }
         rivals.retain(|rule| *rule != literal);
         rivals
+    }
+
+    fn for_file(self: Arc<Self>, target: &str) -> Arc<Self> {
+        match &self.for_files {
+            Some(files) if PathReadings::new(target).all(&self.file_paths) => Arc::clone(files),
+            _ => self,
+        }
     }
 
     fn for_digest(self: Arc<Self>, target: &str) -> Arc<Self> {

@@ -47,8 +47,9 @@ pub(super) struct UpArgs {
     /// The origin to cache, such as http://127.0.0.1:8000
     #[arg(long, value_name = "URL")]
     origin: Option<String>,
-    /// Use the usual settings for this kind of upstream: apt, cargo, conda, dnf, go, helm,
-    /// huggingface, maven, npm, ollama, pypi, registry or s3; without --origin, cache the public upstream
+    /// Use the usual settings for this kind of upstream: app, apt, cargo, conda, dnf, go, helm,
+    /// huggingface, maven, nextjs, npm, ollama, pypi, registry, s3, static, video or wordpress; without
+    /// --origin, cache the public upstream
     #[arg(long, value_name = "NAME", conflicts_with_all = ["demo_origin", "demo_origin_rate"])]
     preset: Option<String>,
     /// Cache a built-in demo origin (default without --origin)

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use http::{HeaderMap, StatusCode};
-use shoal_http::caching::compression;
+use shoal_http::caching::{compression, downstream};
 use shoal_http::config::forwarded::ClientEndpoint;
 use shoal_http::config::options::SetCookie;
 use shoal_http::keys::tags;
@@ -26,8 +26,14 @@ use shoal_proto::ObjectHead;
 use crate::fetch::{BodyStream, Fetched, FetchedObject, OriginResponse};
 
 /// All filters, in the order in which they apply.
-const FILTERS: [&dyn Filter; 5] =
-    [&DocumentLinks, &RedirectHeaders, &StripPurgeTags, &SiteHeaders, &VaryByCoding];
+const FILTERS: [&dyn Filter; 6] = [
+    &DocumentLinks,
+    &RedirectHeaders,
+    &StripPurgeTags,
+    &BrowserLifetime,
+    &SiteHeaders,
+    &VaryByCoding,
+];
 
 /// Turns a body into the one that is sent.
 type Transform = Box<dyn Fn(BodyStream) -> BodyStream + Send + Sync>;
@@ -125,6 +131,21 @@ impl Filter for StripPurgeTags {
 
     fn edits_per_client(&self, site: &Site, head: &ObjectHead) -> bool {
         tags::differs_per_client(site, head)
+    }
+}
+
+/// Applies the site's `browser_ttl`.
+struct BrowserLifetime;
+
+impl Filter for BrowserLifetime {
+    fn edit(
+        &self,
+        site: &Site,
+        _: ClientEndpoint<'_>,
+        status: StatusCode,
+        headers: &mut HeaderMap,
+    ) {
+        downstream::add_browser_lifetime(site, status, headers);
     }
 }
 

@@ -3,7 +3,7 @@
 use http::Method;
 use shoal_http::caching::changed_site::{SiteVerdict, judge_stored};
 use shoal_http::caching::directives::RequestDirectives;
-use shoal_http::caching::vary;
+use shoal_http::caching::{shared_files, vary};
 use shoal_http::site::Site;
 use shoal_proto::ObjectHead;
 
@@ -33,9 +33,12 @@ impl FetchRequest {
 }
 
 impl FetcherState {
-    /// Whether the request selects a response, by `Vary`.
+    /// Whether the request selects a response, by `Vary` and the site's rules for files.
     pub(crate) fn selects(&self, head: &ObjectHead, request: &FetchRequest) -> bool {
-        vary::selects(head, &self.secret, &request.headers)
+        match request.part() {
+            Some(_) => vary::selects(head, &self.secret, &request.headers),
+            None => shared_files::selects(&request.site, head, &self.secret, &request.headers),
+        }
     }
 
     /// Whether this node serves the site's fresh copies without a validation.

@@ -11,6 +11,7 @@ use shoal_http::caching::audience::{
 };
 use shoal_http::caching::fill_note::UserTag;
 use shoal_http::caching::freshness::ExchangeTimes;
+use shoal_http::caching::shared_files::is_shared_file;
 use shoal_http::caching::storable::ResponseFacts;
 use shoal_http::caching::validation::select_validators;
 use shoal_http::config::credentials::LoginFacts;
@@ -99,7 +100,7 @@ impl FetchRequest {
     }
 
     /// The credentials to leave out when more of a shared response is requested. A response with
-    /// the site's lifetime was made for guests, and must stay so.
+    /// the site's lifetime was made for guests, and must stay so. The same holds for a shared file.
     pub(crate) fn list_unwanted_credentials(&self, shared: &ObjectHead) -> ClientCredentials {
         let credentials = self.credentials();
         // The request for a part is derived from that for the rest of its outline.
@@ -107,7 +108,9 @@ impl FetchRequest {
             return ClientCredentials::default();
         }
         let (status, headers) = read_head(shared);
-        if !has_site_lifetime(&self.site.rules.for_status(status), &headers) {
+        if !has_site_lifetime(&self.site.rules.for_status(status), &headers)
+            && !is_shared_file(&self.site, &headers)
+        {
             return ClientCredentials::default();
         }
         credentials.outside_vary(&headers)

@@ -148,6 +148,10 @@ impl FetchRequest {
             _ => storable,
         };
         let sharing = match whole_storable {
+            // A `304` does not show whether it is for a page or a file.
+            Err(NotStorable::Session) if status == StatusCode::NOT_MODIFIED => {
+                return (storable, None);
+            }
             // Another spelling of the URL, or another client, may still get a shareable response.
             Ok(()) | Err(NotStorable::Spelling | NotStorable::Refused) => Sharing::Shared,
             Err(NotStorable::TooLarge) => Sharing::Unshared,

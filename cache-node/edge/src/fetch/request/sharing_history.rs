@@ -46,11 +46,19 @@ pub(crate) enum UserScope {
     Key(ObjectKey),
     /// At any key of the site with this hash of its name.
     Site([u8; 32]),
+    /// At a file in the folder with this hash.
+    Folder([u8; 32]),
 }
 
 impl UserScope {
     pub(crate) fn from_site(name: &str) -> Self {
         Self::Site(blake3::hash(name.as_bytes()).into())
+    }
+
+    /// The topmost folder of a target. Deeper ones often belong to a single upload.
+    pub(crate) fn from_folder(site: &str, target: &str) -> Self {
+        let folder = target.split(['/', '?']).nth(1).unwrap_or_default();
+        Self::Folder(blake3::hash(format!("{site}/{folder}").as_bytes()).into())
     }
 }
 
@@ -90,6 +98,12 @@ impl SharingHistory {
         for scope in [UserScope::Key(key), UserScope::from_site(site)] {
             self.unlike_guests.insert((scope, user), now_ms + UNLIKE_GUESTS_MS);
         }
+    }
+
+    /// Records that a guest's request in this scope has saved nothing, whoever its user was.
+    pub(crate) fn record_wrong_guess(&mut self, now_ms: u64, scope: UserScope) {
+        self.unlike_guests.sweep(|until_ms| now_ms < *until_ms);
+        self.unlike_guests.insert((scope, None), now_ms + UNLIKE_GUESTS_MS);
     }
 
     /// Whether this user has recently got another response than a guest.

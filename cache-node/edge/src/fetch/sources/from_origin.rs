@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use http::header::{IF_MATCH, IF_UNMODIFIED_SINCE};
+use http::header::{IF_MATCH, IF_UNMODIFIED_SINCE, SET_COOKIE};
 use http::{HeaderMap, StatusCode};
 use shoal_http::caching::fill_note::FillNote;
 use shoal_http::caching::freshness::freshness;
@@ -173,8 +173,12 @@ impl OriginFill<'_> {
             Ok(partial) => self.job.fill_with_body(partial, classified.into_body()).await,
             Err(error) => {
                 tracing::debug!(%error, "no room for an object, passing it through");
-                let sharing = Some(Sharing::Unshared);
-                pass_response(classified.response, sharing, "no room in the store")
+                let mut response = classified.response;
+                if self.job.request.is_as_guest {
+                    // A guest's cookie would replace the client's login.
+                    response.headers.remove(SET_COOKIE);
+                }
+                pass_response(response, Some(Sharing::Unshared), "no room in the store")
             }
         }
     }

@@ -13,7 +13,7 @@ use shoal_http::caching::serve::{
     wants_origin,
 };
 use shoal_http::caching::validation::{find_source_mark, mark_guest_document};
-use shoal_http::caching::{parts, vary};
+use shoal_http::caching::{parts, shared_files, vary};
 use shoal_http::config::options::SetCookie;
 use shoal_http::keys::key::keys_of_all_versions;
 use shoal_http::keys::{label, tags};
@@ -66,13 +66,15 @@ impl Fetcher {
             let variant = Cell::new(None);
             let mut is_wanted = |head: &ObjectHead| {
                 let answers = self.inner.is_plain_hit(head, query);
-                if !answers || head.header("vary").is_none() {
+                if !answers || !shared_files::depends_on_request(query.site, head) {
                     return answers;
                 }
                 let headers = filled.get_or_insert_with(|| hop::fill_headers(query.headers));
-                let selected = vary::selects(head, secret, headers);
+                let selected = shared_files::selects(query.site, head, secret, headers);
                 if !selected {
-                    variant.set(vary::key(secret, &query.key, head, headers));
+                    variant.set(shared_files::find_variant_key(
+                        query.site, secret, &query.key, head, headers,
+                    ));
                 }
                 selected
             };
@@ -194,7 +196,7 @@ impl FetcherState {
         other: &ObjectHead,
         request: &FetchRequest,
     ) -> Option<ObjectKey> {
-        vary::key(&self.secret, url, other, &request.headers)
+        shared_files::find_variant_key(&request.site, &self.secret, url, other, &request.headers)
             .filter(|variant| *variant != request.key)
     }
 
@@ -209,6 +211,8 @@ impl FetcherState {
         let is_anonymous = may_be_anonymous(&headers)
             && request.credentials().is_empty()
             && request.own_target() == &*request.target;
+        let is_compared = request.is_as_guest && !request.is_from_node;
+        let users_mark = shared_files::find_users_mark(&request.site, &headers, is_compared);
         let mut headers = parts::marked(tags::store_tags(&request.site, headers), None);
         if rules.set_cookie != SetCookie::Store {
             headers.retain(|header| header.name != "set-cookie");
@@ -228,6 +232,7 @@ impl FetcherState {
                 || site.identity.is_signed(request.own_target()));
         let mut headers = vary::marked(headers, &self.secret, &request.headers);
         headers.extend(is_for_login.then(rights::headers::build_login_mark));
+        headers.extend(users_mark);
         mark_guest_document(&mut headers, &request.credentials());
         headers.extend(find_source_mark(site, &headers, source));
         headers.extend(site.stamp.to_headers(is_anonymous));

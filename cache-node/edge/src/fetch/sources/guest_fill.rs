@@ -8,8 +8,8 @@
 //! request follows.
 //!
 //! Invariants: a request that nobody repeats reaches the origin once, unless a path that is
-//! [declared public](is_declared_public) gives a guest no content. A client gets a guest's response only
-//! if it would also get that response as a hit.
+//! [declared public](is_declared_public) gives a guest no content, or a [guess](super::guesses) is wrong. A
+//! client gets a guest's response only if it would also get that response as a hit.
 //!
 //! Decided: the home keeps the note, since a note on each node would cost one request per node. Such an
 //! object leaves the origin twice. Homes of release 0.3 keep no notes.
@@ -19,15 +19,19 @@
 
 use http::header::{IF_MODIFIED_SINCE, IF_NONE_MATCH, SET_COOKIE};
 use http::{HeaderMap, StatusCode};
-use shoal_http::caching::audience::{ClientCredentials, has_site_lifetime};
+use shoal_http::caching::audience::{
+    ClientCredentials, has_site_lifetime, is_guest_page, is_stored_guest_page,
+};
 use shoal_http::caching::conditional::allows_not_modified;
 use shoal_http::caching::fill_note::{FillNote, is_declared_public};
 use shoal_http::caching::freshness::freshness;
 use shoal_http::caching::serve::is_ever_fresh;
+use shoal_http::caching::shared_files::is_shared_file;
 use shoal_http::message::resume::is_transient;
 use shoal_proto::wire::v1::follow_failed::Reason;
 
 use super::from_origin::{OriginFill, pass_response};
+use super::guesses::FileGuess;
 use crate::clock;
 use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::flight::FlightOutcome;
@@ -46,7 +50,7 @@ const LOGIN_REQUESTS_BEFORE_GUEST: u8 = 8;
 type FillResult = Result<ClassifiedResponse, FlightStep>;
 
 /// Why a guest's response does not answer the client.
-enum GuestMismatch {
+pub(super) enum GuestMismatch {
     /// The request has failed, which says nothing about the next one.
     Failed,
     /// The response cannot be shared.
@@ -60,6 +64,9 @@ impl OriginFill<'_> {
     pub(super) async fn request_for_visitor(&mut self) -> FillResult {
         if let Some(stale) = self.job.stale.clone() {
             let stale = stale.manifest().head();
+            if is_stored_guest_page(&self.job.request.site, stale, &self.job.request.headers) {
+                return Err(self.end_as_personal());
+            }
             let credentials = self.job.request.list_unwanted_credentials(stale);
             if !credentials.is_empty() {
                 let status = StatusCode::from_u16(stale.status).unwrap_or_default();
@@ -68,6 +75,9 @@ impl OriginFill<'_> {
             }
         }
         let mut note = self.replace_note(FillNote::NONE);
+        if note == FillNote::NONE && self.should_guess_page() {
+            return on_heap(|| self.guess_page()).await;
+        }
         let request = &self.job.request;
         let credentials = request.credentials();
         if request.own_url.is_none()
@@ -82,6 +92,11 @@ impl OriginFill<'_> {
             match on_heap(|| self.try_guest_variants(credentials, note)).await? {
                 Ok(classified) => return Ok(classified),
                 Err(found) => mismatch = Some(found),
+            }
+        } else if !needs_guest && !credentials.is_empty() && self.should_guess_file() {
+            match on_heap(|| self.guess_file()).await? {
+                FileGuess::Answered(classified) => return Ok(*classified),
+                FileGuess::Open(found) => mismatch = Some(found),
             }
         }
         if note == FillNote::NONE || needs_guest {
@@ -180,7 +195,9 @@ impl OriginFill<'_> {
         self.job.inner.record_sharing(&self.job.request, status, own.sharing);
         if own.storable.is_ok() || own.sharing == Some(Sharing::Shared) {
             let rules = self.job.request.rules_for(status);
-            let note = if has_site_lifetime(&rules, &own.response.headers) {
+            // A user must get a file with credentials before it is shared with users.
+            let is_file = is_shared_file(&self.job.request.site, &own.response.headers);
+            let note = if has_site_lifetime(&rules, &own.response.headers) && !is_file {
                 FillNote::expect_status(&self.job.inner.secret, status)
             } else {
                 FillNote::KEY_URL
@@ -205,14 +222,18 @@ impl OriginFill<'_> {
         credentials: ClientCredentials,
         expected: FillNote,
     ) -> FillResult {
-        on_heap(|| self.try_guest(&credentials, expected)).await?.map_err(|mismatch| {
-            if !matches!(mismatch, GuestMismatch::Failed) {
-                let personal = self.job.request.user().map(Sharing::Personal);
-                self.job.inner.record_sharing(&self.job.request, StatusCode::OK, personal);
-            }
-            let end = FlightEnd::new(FlightOutcome::Personal);
-            end.notify_followers(Reason::NotStorable, "guests do not get this response").into_step()
+        on_heap(|| self.try_guest(&credentials, expected)).await?.map_err(|mismatch| match mismatch
+        {
+            GuestMismatch::Failed => end_without_guest(),
+            GuestMismatch::Unshared | GuestMismatch::Other(..) => self.end_as_personal(),
         })
+    }
+
+    /// Ends the flight, and lets the user's next requests for the key go to the origin at once.
+    fn end_as_personal(&self) -> FlightStep {
+        let personal = self.job.request.user().map(Sharing::Personal);
+        self.job.inner.record_sharing(&self.job.request, StatusCode::OK, personal);
+        end_without_guest()
     }
 
     /// Like [`OriginFill::try_guest`]. If some credentials turn out to select the response by `Vary`,
@@ -236,7 +257,7 @@ impl OriginFill<'_> {
 
     /// Sends the request without these credentials. The flight remains a guest's if the response may
     /// answer the client.
-    async fn try_guest(
+    pub(super) async fn try_guest(
         &mut self,
         credentials: &ClientCredentials,
         expected: FillNote,
@@ -282,6 +303,7 @@ impl OriginFill<'_> {
         if may_share
             && expected.matches(&self.job.inner.secret, (status, headers, length))
             && credentials.outside_vary(headers) == *credentials
+            && !is_guest_page(&self.job.request.site, credentials, status, headers)
         {
             if guest.storable.is_err() {
                 // A range is passed on with its headers, and a guest's cookie would replace a login.
@@ -301,4 +323,9 @@ impl OriginFill<'_> {
         }
         Ok(Err(mismatch))
     }
+}
+
+fn end_without_guest() -> FlightStep {
+    let end = FlightEnd::new(FlightOutcome::Personal);
+    end.notify_followers(Reason::NotStorable, "guests do not get this response").into_step()
 }

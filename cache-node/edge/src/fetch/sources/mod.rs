@@ -18,6 +18,7 @@
 //! | `to_owner` | publishes objects, and stores small ones on other nodes |
 //! | `from_origin` | the origin |
 //! | `parts` | the origin's responses to ranges, which are stored as parts |
+//! | `guesses` | first requests for files and landing pages, in the form that can be stored |
 //! | `guest_fill` | requests without the client's credentials, for the site's lifetimes |
 //! | `validate` | asks the origin whether an object is still current |
 //! | `individual` | requests that cannot share a response |
@@ -43,7 +44,8 @@ pub(super) mod from_origin;
 mod from_owner;
 pub(super) mod from_peers;
 pub(super) mod from_store;
-pub(super) mod guest_fill;
+pub(super) mod guesses;
+mod guest_fill;
 mod home_nodes;
 pub(super) mod individual;
 pub(super) mod own_url;
