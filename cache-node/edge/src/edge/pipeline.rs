@@ -16,7 +16,7 @@ use http::header::{
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
 use http_body::Body;
 use hyper::upgrade::OnUpgrade;
-use shoal_http::caching::{downstream, serve};
+use shoal_http::caching::{downstream, serve, web_files};
 use shoal_http::message::chain;
 use shoal_http::message::hop::{self, HeaderLookup};
 use shoal_http::rewrite::campaigns;
@@ -296,6 +296,9 @@ async fn answer(
         // The cookie would have kept the response out of other caches.
         append_member(headers, CACHE_CONTROL, "private");
     }
+    if reply.tier == ResponseSource::Pass && request.method.is_safe() {
+        downstream::add_browser_lifetime(&request.site, status, false, headers);
+    }
     if request.method.is_safe()
         && let Some(message) =
             denials::find_denied_digest(&request.site, &request.target, reply.response.headers())
@@ -313,7 +316,11 @@ async fn answer(
         let url = (&*request.authority, &*request.target);
         campaigns::restore_parameters(&request.site, url, status, reply.response.headers_mut());
     }
-    if reply.stale.is_some() && request.policy.digest.is_none() {
+    let headers = reply.response.headers();
+    let has_false_lifetime =
+        web_files::is_stand_in(&request.site, &request.target, status.as_u16(), headers)
+            && request.site.response_headers.set_lifetime();
+    if has_false_lifetime || (reply.stale.is_some() && request.policy.digest.is_none()) {
         downstream::mark_stale(&request.site, reply.response.headers_mut());
     }
     if status == StatusCode::OK

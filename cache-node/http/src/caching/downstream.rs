@@ -6,7 +6,7 @@
 //! Invariant: a later `304` replaces every header that this module has changed, so that no cache keeps
 //! the lifetime of 0.
 
-use http::header::{CACHE_CONTROL, EXPIRES};
+use http::header::{CACHE_CONTROL, EXPIRES, ORIGIN};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use shoal_proto::Freshness;
 
@@ -17,8 +17,14 @@ use crate::site::Site;
 /// A directive without a meaning, which caches ignore (RFC 9111 section 5.2.3).
 const RESET: &str = "fresh";
 
-/// Adds the site's `browser_ttl` to content without a lifetime, for which browsers would guess one.
-pub fn add_browser_lifetime(site: &Site, status: StatusCode, headers: &mut HeaderMap) {
+/// Adds the site's `browser_ttl` to content without a lifetime, for which browsers would guess one. A
+/// response that is not stored may be one user's.
+pub fn add_browser_lifetime(
+    site: &Site,
+    status: StatusCode,
+    is_stored: bool,
+    headers: &mut HeaderMap,
+) {
     let ttl = site.browser_ttl;
     let seconds =
         if site.rules.is_for_files && !headers.is_html() { ttl.files_s } else { ttl.pages_s };
@@ -27,8 +33,12 @@ pub fn add_browser_lifetime(site: &Site, status: StatusCode, headers: &mut Heade
         && headers.get(CACHE_CONTROL).is_none_or(|control| control == RESET)
         && !headers.contains_key(EXPIRES)
     {
-        // The response may be one user's, and a cache in front cannot know that.
-        let is_public = site.cookies.removes_all() && !site.origin_authorizes();
+        // A cache in front knows neither the site's key nor its signatures.
+        let is_public = is_stored
+            && site.key.cookies.is_empty()
+            && site.key.headers.iter().all(|name| name == ORIGIN)
+            && !site.origin_authorizes()
+            && !site.signed_urls.is_enabled();
         let audience = if is_public { "" } else { ", private" };
         hop::set(headers, CACHE_CONTROL, format!("max-age={seconds}{audience}"));
     }

@@ -134,7 +134,7 @@ impl Filter for StripPurgeTags {
     }
 }
 
-/// Applies the site's `browser_ttl`.
+/// Applies the site's `browser_ttl`. The pipeline has done so for a response that passes through.
 struct BrowserLifetime;
 
 impl Filter for BrowserLifetime {
@@ -145,7 +145,7 @@ impl Filter for BrowserLifetime {
         status: StatusCode,
         headers: &mut HeaderMap,
     ) {
-        downstream::add_browser_lifetime(site, status, headers);
+        downstream::add_browser_lifetime(site, status, true, headers);
     }
 }
 

@@ -35,9 +35,13 @@ impl FetchRequest {
 impl FetcherState {
     /// Whether the request selects a response, by `Vary` and the site's rules for files.
     pub(crate) fn selects(&self, head: &ObjectHead, request: &FetchRequest) -> bool {
+        if !shared_files::depends_on_request(&request.site, head) {
+            return true;
+        }
+        let sent = vary::as_sent(&request.site, &request.headers);
         match request.part() {
-            Some(_) => vary::selects(head, &self.secret, &request.headers),
-            None => shared_files::selects(&request.site, head, &self.secret, &request.headers),
+            Some(_) => vary::selects(head, &self.secret, &sent),
+            None => shared_files::selects(&request.site, head, &self.secret, &sent),
         }
     }
 
