@@ -10,7 +10,7 @@ use crate::headers_tests::headers;
 use crate::site::Sites;
 
 const LOGINS: [&str; 4] =
-    ["authorization: Bearer t", "private-token: t", "x-jfrog-art-api: t", "cookie: session=t"];
+    ["authorization: Bearer t", "private-token: t", "x-jfrog-art-api: t", "cookie: member=t"];
 
 fn site(keys: &str) -> Arc<Site> {
     let text = format!("name = \"a\"\nhosts = [\"*\"]\norigin = \"http://o\"\n{keys}");
@@ -121,4 +121,53 @@ fn a_response_that_sets_a_cookie_is_one_clients() {
     let manifest = format!("{response} | docker-content-digest: sha256:{}", "ab".repeat(32));
     let registry = "access = \"origin\"\ndigests = true";
     assert_eq!(decide(registry, "", 200, &manifest), Audience::Permitted);
+}
+
+#[test]
+fn only_the_origin_shares_the_page_of_a_known_session() {
+    let personal = Audience::Client(NotStorable::Session);
+    for (keys, response, expected) in [
+        ("", "cache-control: max-age=9", personal),
+        ("ttl.default_s = 9", "content-type: application/json", personal),
+        ("ttl.forced_s = 9", "cache-control: max-age=9", Audience::Client(NotStorable::GuestsOnly)),
+        ("", "cache-control: max-age=9, public", Audience::Everybody),
+        ("", "cdn-cache-control: max-age=9", Audience::Everybody),
+        ("", "cache-control: max-age=9 | content-type: text/css", Audience::Everybody),
+        ("cookies.harmless = ['PHP*']", "cache-control: max-age=9", Audience::Everybody),
+    ] {
+        assert_eq!(
+            decide(keys, "cookie: PHPSESSID=t", 200, response),
+            expected,
+            "{keys} {response}"
+        );
+    }
+}
+
+#[test]
+fn a_site_with_files_stores_only_those_of_guests() {
+    let keys = "files.extensions = ['png']\ncookies.bypass = ['session']";
+    let image = "cache-control: public, max-age=9 | content-type: image/png";
+    for login in LOGINS.into_iter().chain(["cookie: session=t"]) {
+        for response in [image, &format!("{image} | vary: Cookie")] {
+            assert_eq!(
+                decide(keys, login, 200, response),
+                Audience::Client(NotStorable::GuestsOnly)
+            );
+        }
+    }
+    let page = decide(keys, "cookie: session=t", 200, "cache-control: public, max-age=9");
+    assert_eq!(page, Audience::Client(NotStorable::Session));
+}
+
+#[test]
+fn the_workloads_of_a_mesh_are_not_users() {
+    let gateway = "x-forwarded-client-cert: By=spiffe://a/cdn;Subject=\"\";URI=spiffe://a/gateway";
+    let is_shared = |keys, request: &str| {
+        decide(&format!("ttl.default_s = 9\n{keys}"), request, 200, "") == Audience::Everybody
+    };
+    assert!(
+        is_shared("", gateway) && is_shared("", "l5d-client-id: a | x-envoy-original-path: /a")
+    );
+    assert!(!is_shared("", &format!("{gateway},Hash=1;Subject=\"CN=ann\";URI=")));
+    assert!(!is_shared("rights.credential_headers = ['x-forwarded-client-cert']", gateway));
 }
