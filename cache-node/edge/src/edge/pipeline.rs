@@ -19,6 +19,7 @@ use hyper::upgrade::OnUpgrade;
 use shoal_http::caching::{downstream, serve, web_files};
 use shoal_http::message::chain;
 use shoal_http::message::hop::{self, HeaderLookup};
+use shoal_http::rewrite::campaigns;
 use shoal_http::upstream::{denials, ollama};
 
 use super::Edge;
@@ -340,6 +341,9 @@ async fn answer(
         // The cookie would have kept the response out of other caches.
         append_member(headers, CACHE_CONTROL, "private");
     }
+    if reply.tier == ResponseSource::Pass && request.method.is_safe() {
+        downstream::add_browser_lifetime(&request.site, status, false, headers);
+    }
     if request.method.is_safe()
         && let Some(message) =
             denials::find_denied_digest(&request.site, &request.target, reply.response.headers())
@@ -353,6 +357,10 @@ async fn answer(
     causes::mark_loop(edge, request, (&uri, &sent), &mut reply);
     // After the filters, since the site's `response_headers` may state a lifetime.
     let status = reply.response.status();
+    if request.uses_cache {
+        let url = (&*request.authority, &*request.target);
+        campaigns::restore_parameters(&request.site, url, status, reply.response.headers_mut());
+    }
     let headers = reply.response.headers();
     let has_false_lifetime =
         web_files::is_stand_in(&request.site, &request.target, status.as_u16(), headers)

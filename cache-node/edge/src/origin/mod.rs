@@ -37,6 +37,7 @@ mod budget;
 mod gzip;
 mod login;
 mod message;
+mod pages;
 mod pools;
 mod routing;
 mod slots;
