@@ -91,11 +91,13 @@ clients: build ## Run real clients through a cluster, and count what they cost t
 
 # VERSION=1.2.3 is the packages' version; PROFILE=release, dev or quick builds faster than dist.
 packages: ## Build a Debian package and an archive, into target/packages
+	@deploy/platform.sh
 	@ci/deps.sh run
 	@. ci/env.sh && deploy/packages/build.sh target/packages
 
 # REGISTRY=registry.example.com/team goes before the names; PROFILE is as for packages.
 images: ## Build the container images, into target/images
+	@deploy/platform.sh
 	@ci/deps.sh run
 	@. ci/env.sh && deploy/images/build.sh target/images
 
@@ -103,12 +105,14 @@ images: ## Build the container images, into target/images
 
 # REGISTRY=registry.example.com/team for other clusters than kind, k3s and minikube; FLAGS=--help lists the rest.
 try-kubernetes: ## Build the images, install a demo in the current Kubernetes context, and show a hit
+	@deploy/platform.sh
 	@ci/deps.sh run $${REGISTRY:+push} >&2
 	@. ci/env.sh && deploy/try/run.sh $(FLAGS)
 
 # docs/publishing.md describes both.
 PUBLISH_DIR ?= target/publish
 publish: ## Push the images and the chart to REGISTRY, and write packages and checksums into target/publish
+	@deploy/platform.sh
 	@ci/deps.sh run push >&2
 	@. ci/env.sh && deploy/publish.sh "$(PUBLISH_DIR)" $(FLAGS)
 

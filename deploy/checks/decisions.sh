@@ -105,6 +105,16 @@ test_contexts() {
     kubectl create --validate=false --filename operator/tests/e2e/storage-class.yaml >/dev/null
 }
 
+test_platforms() {
+    local target
+    mkdir "$work/mac"
+    printf '#!/bin/sh\necho Darwin\n' >"$work/mac/uname"
+    chmod +x "$work/mac/uname"
+    for target in try-kubernetes publish images packages; do
+        expect "$target on a Mac" "but this is Darwin" PATH="$work/mac:$PATH" make "$target"
+    done
+}
+
 test_consent() {
     local -a terminal=(LOAD=true script --quiet --return --command "$try" /dev/null)
     ANSWER=y expect "no terminal" "set CONFIRM=kind-test" LOAD=true "$try"
@@ -189,6 +199,7 @@ start_servers >"$work/servers.log" 2>&1 || { tail -n 30 "$work/servers.log" && e
 # For skopeo only: a registry would read this variable as its own configuration.
 export REGISTRY_AUTH_FILE=$work/logins.json
 cp -RL deploy/helm/shoal "$work/chart"
+test_platforms
 test_contexts
 test_consent
 test_registries

@@ -43,3 +43,22 @@ for program in shoal shoal-operator shoal-loadtest; do
         fail "its bill of materials lacks something: $(head -c 2000 "$bill")"
     printf 'ok    image %s: %s MiB, %s parts\n' "$program" "$size" "$(jq '.components | length' "$bill")"
 done
+
+# Another distribution, in a mount namespace: it has Fedora's place for the authorities, the output of
+# Arch's ldd, which names the loader by another path than the program does, and no database of dpkg.
+[ "$(id -u)" -eq 0 ] || exit 0
+program=shoal-operator root=$work/other
+mkdir -p "$work"/{bin,empty,usr/lib64} "$work/etc/pki/ca-trust/extracted/pem"
+cp /etc/ssl/certs/ca-certificates.crt "$work/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem"
+cp "$loader" "$work/usr/lib64/"
+ldd "$binaries/$program" | sed "s|^\t$loader |&=> $work/usr/lib64/${loader##*/} |" >"$work/libraries"
+printf '#!/bin/sh\ncat %s\n' "$work/libraries" >"$work/bin/ldd"
+chmod +x "$work/bin/ldd"
+PATH=$work/bin:$PATH DPKG_ADMINDIR=$work/empty unshare --mount sh -ec '
+    mount -t overlay overlay -o "lowerdir=$0/etc:/etc" /etc
+    mount --bind "$0/empty" /etc/ssl/certs
+    exec "$@"' "$work" "$here/rootfs.sh" "$binaries/$program" "$root"
+[ -s "$root/etc/ssl/certs/ca-certificates.crt" ] || fail "no authorities on another distribution"
+jq -e 'any(.components[]; .name == "libc.so.6" and .hashes)' "$root/usr/share/$program/sbom.cdx.json" >/dev/null ||
+    fail "its bill of materials lacks the C library of another distribution"
+printf 'ok    image %s on another distribution\n' "$program"

@@ -16,8 +16,12 @@ give_up() {
 }
 
 [ -x "$program" ] || give_up "$program is no program: build it first"
-authorities=/etc/ssl/certs/ca-certificates.crt
-[ -s "$authorities" ] || give_up "$authorities is missing: apt-get install ca-certificates"
+# Where Debian and Arch, Fedora, and openSUSE keep them.
+for authorities in /etc/ssl/certs/ca-certificates.crt /etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem \
+    /etc/ssl/ca-bundle.pem ''; do
+    [ ! -s "$authorities" ] || break
+done
+[ -n "$authorities" ] || give_up "this machine has no certificate authorities: install ca-certificates"
 
 umask 022
 rm -rf "$root"
@@ -27,19 +31,19 @@ chmod 1777 "$root/tmp" "$root/var/lib/shoal"
 "${tools}strip" -o "$root/usr/bin/$name" "$program"
 chmod 755 "$root/usr/bin/$name"
 
-# Every library stands where the loader looks for it, even one that the builder had elsewhere; the
-# loader stands where the program says.
+# An image has no ld.so.cache, and each distribution's loader searches other folders. All of them search
+# the folder of their C library. The loader itself goes where the program names it.
 libraries=$(list_libraries "$program")
+loader=$(LC_ALL=C "${tools}readelf" --program-headers "$program" | sed -n 's/.*interpreter: \(.*\)]$/\1/p')
+folder=/usr/lib
+[ -n "$tools" ] || folder=$(sed -n 's|/libc\.so\.6$||p' <<<"$libraries")
 for library in $libraries; do
-    case $library in
-    /usr/*-linux-gnu/lib/ld-linux-*) place=/lib/$(basename "$library") ;;
-    /lib/* | /lib64/* | /usr/lib/* | /usr/lib64/*) place=$library ;;
-    *) place=/usr/lib/$(basename "$library") ;;
-    esac
+    place=$folder/${library##*/}
+    [ "${library##*/}" != "${loader##*/}" ] || place=$loader
     install -D -m 755 "$(readlink -f "$library")" "$root$place"
 done
 
-cp "$authorities" "$root/etc/ssl/certs/"
+install -m 644 "$authorities" "$root/etc/ssl/certs/ca-certificates.crt"
 printf 'shoal:x:65532:65532::/var/lib/shoal:/none\n' >"$root/etc/passwd"
 printf 'shoal:x:65532:\n' >"$root/etc/group"
 printf 'hosts: files dns\n' >"$root/etc/nsswitch.conf"

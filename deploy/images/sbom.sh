@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Prints a program's bill of materials, CycloneDX 1.5 in JSON: sbom.sh PROGRAM FILE.... The crates
 # that cargo resolves for it on this machine's kind, from Cargo.lock, and the Debian packages that
-# the files come from.
+# the files come from. Other distributions' files are listed with their hashes instead.
 set -euo pipefail
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
@@ -21,6 +21,12 @@ find_owner() {
         awk -F '[:,]' '$1 !~ / / && !owner { owner = $1 } END { print owner }'
 }
 
+touch "$work/files"
+if ! dpkg-query -W libc6 >/dev/null 2>&1; then
+    sha256sum -- "$@" >"$work/files"
+    set --
+fi
+
 for file in "$@"; do
     owner=$(find_owner "$file")
     # The bundle of authorities is written by its package, and not part of it.
@@ -34,7 +40,7 @@ done | sort -u >"$work/packages"
 time=$(git log -1 --format=%cI 2>/dev/null || date -u -d @0 +%Y-%m-%dT%H:%M:%SZ)
 distribution=$(. /etc/os-release && printf '%s' "$ID")
 jq -n --arg name "$name" --arg time "$time" --arg distribution "$distribution" \
-    --slurpfile crates "$work/crates" --rawfile packages "$work/packages" '
+    --slurpfile crates "$work/crates" --rawfile packages "$work/packages" --rawfile files "$work/files" '
     ($crates[0]) as $meta
     | ($meta.packages | map({key: .id, value: .}) | from_entries) as $by_id
     | ($meta.resolve.nodes | map({key: .id, value: [.deps[]
@@ -55,4 +61,6 @@ jq -n --arg name "$name" --arg time "$time" --arg distribution "$distribution" \
          + [$packages | split("\n")[] | select(. != "") | split(" ") | {type: "library",
              name: .[1], version: .[2],
              purl: "pkg:deb/\($distribution)/\(.[1])@\(.[2] | @uri)?arch=\(.[3])"}]
-         | sort_by(.purl))}'
+         + [$files | split("\n")[] | select(. != "") | {type: "file", name: (split("/") | last),
+             hashes: [{alg: "SHA-256", content: .[:64]}]}]
+         | sort_by(.purl, .name))}'

@@ -10,6 +10,7 @@
 #   PROFILE=quick    or dev, release or dist; BINARIES=folder takes programs that are already built
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
+deploy/platform.sh
 export PROFILE=${PROFILE:-quick}
 . ci/programs.sh
 . deploy/profile.sh
