@@ -144,6 +144,10 @@ works_under_default_deny() { # REACH HELM_ARGUMENT...
     done <<END
 operator $system/api 6443
 operator $system/dns 53
+operator openshift-dns/system/dns 5353
+definitions openshift-dns/system/dns 5353
+member openshift-dns/system/dns 5353
+test openshift-dns/system/dns 5353
 operator $own/member 9400
 definitions $system/api 6443
 test $system/dns 53
@@ -274,6 +278,7 @@ check "network policy: the operator" connects team-a/shoal/operator $member 9400
 check "network policy: another release's operator" \
     connects shoal-system/other/operator $member 9400 --set operator.enabled=false
 check "network policy: no other pod" connects not team-a/other/web $member 9400
+check "network policy: 5353 only for OpenShift's DNS" connects not $member team-a/other/web 5353
 check "network policy: default deny" works_under_default_deny open
 check "network policy: default deny, with apiServer" works_under_default_deny closed \
     --set 'networkPolicy.apiServer[0].ports[0].port=6443'

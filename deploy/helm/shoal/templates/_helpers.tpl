@@ -97,12 +97,24 @@ them, the field's manager decides. */}}
 {{- end -}}
 {{- end -}}
 
-{{/* Egress to DNS and by the given rules; to any destination if there are none. */}}
-{{- define "shoal.egress" -}}
-{{- if . -}}
+{{/* Egress to DNS. Policies match the port of the pod, not that of its Service: on OpenShift, 5353. */}}
+{{- define "shoal.dnsEgress" -}}
 - ports:
     - {port: 53, protocol: UDP}
     - {port: 53, protocol: TCP}
+- to:
+    - namespaceSelector:
+        matchLabels:
+          kubernetes.io/metadata.name: openshift-dns
+  ports:
+    - {port: 5353, protocol: UDP}
+    - {port: 5353, protocol: TCP}
+{{- end -}}
+
+{{/* Egress to DNS and by the given rules; to any destination if there are none. */}}
+{{- define "shoal.egress" -}}
+{{- if . -}}
+{{ include "shoal.dnsEgress" . }}
 {{ toYaml . }}
 {{- else -}}
 - {}

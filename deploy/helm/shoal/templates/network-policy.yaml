@@ -77,9 +77,7 @@ spec:
         - {port: 7400, protocol: TCP}
         - {port: 9400, protocol: TCP}
     # DNS.
-    - ports:
-        - {port: 53, protocol: UDP}
-        - {port: 53, protocol: TCP}
+    {{- include "shoal.dnsEgress" . | nindent 4 }}
     # Origins.
     {{- if $policy.origins }}
     {{- toYaml $policy.origins | nindent 4 }}
