@@ -2,7 +2,7 @@
 # Publishes this version: publish.sh OUT_FOLDER [--json]. Pushes the images and the chart to REGISTRY,
 # and writes the packages, the chart, bills of materials and SHA256SUMS into OUT_FOLDER.
 #
-#   REGISTRY=host/path   with PLAIN_HTTP=1 if it has no TLS
+#   REGISTRY=host/path   with PLAIN_HTTP=1 if it has no TLS, and FLAT=1 if it allows only ACCOUNT/NAME
 #   REGISTRY_USER, REGISTRY_PASSWORD   the login; by default the stored logins of skopeo and Helm
 #   RELEASE_TAG=v1.2.3   refuse to publish unless the sources have this version
 #   PROFILE=dist         or release, dev or quick; BINARIES=folder takes programs that are already built
@@ -19,7 +19,8 @@ export -n REGISTRY_PASSWORD
 
 readonly PROGRAMS=(shoal shoal-operator shoal-loadtest)
 version=$(print_workspace_version)
-chart=$registry/charts/shoal
+chart=$(print_chart_url)
+chart_name=${chart##*/}
 skopeo_flags=()
 helm_flags=()
 [ "$registry_tls" = true ] || helm_flags=(--plain-http)
@@ -41,10 +42,15 @@ log_in() {
     skopeo --command-timeout "${QUERY_SECONDS_MAX}s" login "${skopeo_flags[@]}" --tls-verify="$registry_tls" \
         --username "$REGISTRY_USER" --password-stdin "${registry%%/*}" <<<"$REGISTRY_PASSWORD" ||
         fail 77 "cannot log in to ${registry%%/*}: check REGISTRY, REGISTRY_USER and REGISTRY_PASSWORD"
+    if is_docker_hub; then
+        # Helm looks for this login under Docker's key, which skopeo does not write.
+        jq '.auths["https://index.docker.io/v1/"] = first(.auths[])' "$work/login.json" >"$work/helm-login.json"
+        helm_flags[-1]=$work/helm-login.json
+    fi
 }
 
 check_unpublished() {
-    if is_in_registry "charts/shoal:$version" "${skopeo_flags[@]}"; then
+    if is_in_registry "$(print_chart_path):$version" "${skopeo_flags[@]}"; then
         fail 73 "$chart:$version is already published: raise the version in Cargo.toml"
     fi
 }
@@ -55,6 +61,7 @@ package_chart() {
     sed -i "s|^registry: \"\"\$|registry: \"$registry\"|" "$work/chart/values.yaml"
     grep -qxF "registry: \"$registry\"" "$work/chart/values.yaml" ||
         fail 65 "the chart's values.yaml lacks the line \`registry: \"\"\`: restore it"
+    sed -i "s|^name: shoal\$|name: $chart_name|" "$work/chart/Chart.yaml"
     "$helm" package "$work/chart" --version "$version" --app-version "$version" --destination "$work/files"
 }
 
@@ -92,15 +99,15 @@ trap 'rm -rf "$work"' EXIT
     push_images
     (cd "$work/files" && sha256sum -- *) >"$out/SHA256SUMS"
     cp "$work"/files/* "$out"
-    "$helm" push "$work/files/shoal-$version.tgz" "oci://${chart%/*}" "${helm_flags[@]}" ||
-        fail 1 "the images are pushed, but the chart is not: check \`$helm registry login ${registry%%/*}\`," \
+    "$helm" push "$work/files/$chart_name-$version.tgz" "${chart%/*}" "${helm_flags[@]}" ||
+        fail 1 "the images are pushed, but the chart is not: check \`$helm registry login $(cut -d/ -f3 <<<"$chart")\`," \
             "and repeat this command"
 } >&2
 if [ "${2:-}" = --json ]; then
-    jq -Rn --arg version "$version" --arg chart "oci://$chart" --arg folder "$out" \
+    jq -Rn --arg version "$version" --arg chart "$chart" --arg folder "$out" \
         '{$version, $chart, images: [inputs], $folder}' "$out/images.txt"
 else
     printf '\nPublished %s. The packages and checksums are in %s. To install the operator:\n' "$version" "$out"
-    printf '  helm install shoal oci://%s --version %s --namespace shoal-system --create-namespace%s\n' \
+    printf '  helm install shoal %s --version %s --namespace shoal-system --create-namespace%s\n' \
         "$chart" "$version" "$([ "$registry_tls" = true ] || printf ' --plain-http')"
 fi

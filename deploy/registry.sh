@@ -3,6 +3,7 @@
 #
 #   REGISTRY       a host and an optional path, such as registry.example.com/team
 #   PLAIN_HTTP=1   the registry has no TLS
+#   FLAT=1         the registry allows only ACCOUNT/NAME; Docker Hub is known to
 
 readonly QUERY_SECONDS_MAX=60
 
@@ -12,6 +13,22 @@ registry=${registry,,}
 registry=${registry%/}
 registry_tls=true
 [ "${PLAIN_HTTP:-}" != 1 ] || registry_tls=false
+
+is_docker_hub() {
+    [[ ${registry%%/*} =~ ^((index|registry-1)\.)?docker\.io$ ]]
+}
+
+# The chart's path below the registry. Beside the images it needs a name of its own.
+print_chart_path() {
+    if is_docker_hub || [ "${FLAT:-}" = 1 ]; then echo shoal-chart; else echo charts/shoal; fi
+}
+
+# Older versions of Helm do not know that Docker Hub's API has another host.
+print_chart_url() {
+    local base=$registry
+    ! is_docker_hub || base=registry-1.docker.io/${registry#*/}
+    printf 'oci://%s/%s\n' "$base" "$(print_chart_path)"
+}
 
 # fail STATUS MESSAGE...
 fail() {
@@ -26,6 +43,8 @@ check_registry() {
     [[ $registry != *@* ]] || fail 64 "REGISTRY contains a login: remove it, and use skopeo login"
     [[ $registry =~ $pattern ]] || fail 64 "REGISTRY is \"$registry\":" \
         "give a host and an optional path, without a scheme, such as registry.example.com/team"
+    ! is_docker_hub || [[ $registry =~ ^[^/]+/[^/]+$ ]] ||
+        fail 64 "REGISTRY is \"$registry\": Docker Hub needs an account and no further path, such as docker.io/team"
     command -v skopeo >/dev/null || fail 69 "skopeo is missing: install it to push images"
 }
 

@@ -43,7 +43,7 @@ jobs:
           init-shell: none
       - run: make publish
         env:
-          REGISTRY: ${{ vars.REGISTRY }}/${{ github.repository }}
+          REGISTRY: ${{ contains(vars.REGISTRY, '/') && vars.REGISTRY || format('{0}/{1}', vars.REGISTRY, github.repository) }}
           REGISTRY_USER: ${{ vars.REGISTRY_USER || github.actor }}
           # The workflow's token is not a default, because the registry may belong to somebody else.
           REGISTRY_PASSWORD: ${{ vars.REGISTRY_LOGIN == 'workflow' && github.token || secrets.REGISTRY_PASSWORD }}

@@ -193,6 +193,22 @@ test_publishing() {
     helm package "$work/chart" --version "$version" --destination "$work" >/dev/null
     helm push --plain-http "$work/shoal-$version.tgz" "oci://${REGISTRY,,}/charts"
     expect "published version" "already published" "${publish[@]}"
+    expect "new version in a flat registry" "$PROCEEDS" FLAT=1 "${publish[@]}"
+    cp -R "$work/chart" "$work/flat"
+    sed -i 's/^name: shoal$/name: shoal-chart/' "$work/flat/Chart.yaml"
+    helm package "$work/flat" --version "$version" --destination "$work" >/dev/null
+    helm push --plain-http "$work/shoal-chart-$version.tgz" "oci://${REGISTRY,,}"
+    expect "published version in a flat registry" "already published" FLAT=1 "${publish[@]}"
+    expect_text "labels of the renamed chart" "[shoal]" \
+        "[$(helm template "$work/flat" --kube-version 1.33.0 | sed -n 's|^ *app.kubernetes.io/name: ||p' | sort -u)]"
+}
+
+# These functions contact no registry.
+test_docker_hub() {
+    local -a call=(bash -c '. deploy/registry.sh && check_registry && print_chart_url')
+    expect_text "chart on Docker Hub" oci://registry-1.docker.io/team/shoal-chart "$(REGISTRY=docker.io/team "${call[@]}")"
+    expect "Docker Hub without an account" "needs an account" REGISTRY=docker.io "${call[@]}"
+    expect "Docker Hub with a path" "no further path" REGISTRY=docker.io/team/shoal "${call[@]}"
 }
 
 start_servers >"$work/servers.log" 2>&1 || { tail -n 30 "$work/servers.log" && exit 1; }
@@ -206,6 +222,7 @@ test_registries
 test_pods
 test_clusters
 test_publishing
+test_docker_hub
 for kind in images packages; do
     expect "$kind: unknown profile" "use dist, release, dev or quick" PROFILE=fast "deploy/$kind/build.sh" "$work/out"
 done

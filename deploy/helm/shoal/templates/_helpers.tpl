@@ -30,9 +30,15 @@ app.kubernetes.io/part-of: shoal
 {{ include "shoal.selector" . }}
 {{- end -}}
 
+{{/* Where a registry has no room for charts/shoal, the chart is published as shoal-chart. Selectors cannot
+change, so its objects keep their labels. */}}
+{{- define "shoal.application" -}}
+{{- ternary "shoal" .Chart.Name (eq .Chart.Name "shoal-chart") -}}
+{{- end -}}
+
 {{- define "shoal.selector" -}}
 {{- $root := index . 0 -}}
-app.kubernetes.io/name: {{ $root.Chart.Name }}
+app.kubernetes.io/name: {{ include "shoal.application" $root }}
 app.kubernetes.io/instance: {{ $root.Release.Name }}
 app.kubernetes.io/component: {{ index . 1 }}
 {{- end -}}

@@ -52,7 +52,7 @@ spec:
         - namespaceSelector: {}
           podSelector:
             matchLabels:
-              app.kubernetes.io/name: {{ .Chart.Name }}
+              app.kubernetes.io/name: {{ include "shoal.application" . }}
               app.kubernetes.io/component: operator
         {{- end }}
         - podSelector:
