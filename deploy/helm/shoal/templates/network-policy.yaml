@@ -52,7 +52,7 @@ spec:
         - namespaceSelector: {}
           podSelector:
             matchLabels:
-              app.kubernetes.io/name: {{ .Chart.Name }}
+              app.kubernetes.io/name: {{ include "shoal.application" . }}
               app.kubernetes.io/component: operator
         {{- end }}
         - podSelector:
@@ -77,9 +77,7 @@ spec:
         - {port: 7400, protocol: TCP}
         - {port: 9400, protocol: TCP}
     # DNS.
-    - ports:
-        - {port: 53, protocol: UDP}
-        - {port: 53, protocol: TCP}
+    {{- include "shoal.dnsEgress" . | nindent 4 }}
     # Origins.
     {{- if $policy.origins }}
     {{- toYaml $policy.origins | nindent 4 }}
