@@ -12,8 +12,9 @@ use shoal_http::site::Site;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::message::body::{BodyResources, SendBody};
-use super::message::{head, response};
-use super::transport::http1::{self, Reuse};
+use super::message::head::{self, Reuse};
+use super::message::response;
+use super::transport::http1;
 use super::{Destination, OriginClient, OriginRequest, OriginResponse, Result, timeout};
 use crate::clock;
 use crate::text::error_chain;
@@ -58,7 +59,7 @@ impl OriginClient {
         to: &str,
     ) -> Result<UpgradeOutcome> {
         // Tunnels have their own limits, and hold a request slot only during the handshake.
-        let slot = self.acquire_slot(site).await?;
+        let slot = self.acquire_slot(site, &request.priority).await?;
         let mut origins = self.health.order(clock::monotonic(), site).into_iter();
         let origin = origins.next().ok_or_else(|| timeout(site))?;
         let destination = Destination { site, origin: &origin };

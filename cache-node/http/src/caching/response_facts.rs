@@ -39,7 +39,7 @@ pub enum NotStorable {
     /// probably made for one user.
     #[error("made for one user")]
     Personal,
-    /// The response varies by a user's cookie, and has only the site's default lifetime.
+    /// The request had the cookie of a session, and the origin does not declare the page public.
     #[error("made for one session")]
     Session,
     /// The request had credentials, and the response needs the site's lifetime or `set_cookie`. The
@@ -73,4 +73,7 @@ pub enum NotStorable {
     /// The response may depend on the spelling of the URL.
     #[error("spelling")]
     Spelling,
+    /// A page, a redirect or a 404 answers the request for a script, style or font.
+    #[error("stand-in")]
+    StandIn,
 }

@@ -13,11 +13,10 @@ use shoal_http::caching::serve::{
     wants_origin,
 };
 use shoal_http::caching::validation::{find_source_mark, mark_guest_document};
-use shoal_http::caching::{parts, vary};
+use shoal_http::caching::{parts, shared_files, vary};
 use shoal_http::config::options::SetCookie;
 use shoal_http::keys::key::keys_of_all_versions;
 use shoal_http::keys::{label, tags};
-use shoal_http::message::hop;
 use shoal_http::rewrite::follow::ContentSource;
 use shoal_http::rights;
 use shoal_http::site::may_be_anonymous;
@@ -35,7 +34,7 @@ use crate::fetch::{FetchParts, Fetcher, FetcherState, Hit};
 
 /// Maximum keys tried for one memory lookup: the URL's key, its variant's key, and further ones if
 /// the response's `Vary` has changed.
-const VARIANTS_MAX: u32 = 4;
+pub(crate) const VARIANTS_MAX: u32 = 4;
 
 /// The result of looking a request up in the local store.
 pub(crate) enum LocalLookup {
@@ -66,13 +65,19 @@ impl Fetcher {
             let variant = Cell::new(None);
             let mut is_wanted = |head: &ObjectHead| {
                 let answers = self.inner.is_plain_hit(head, query);
-                if !answers || head.header("vary").is_none() {
+                if !answers || !shared_files::depends_on_request(query.site, head) {
                     return answers;
                 }
-                let headers = filled.get_or_insert_with(|| hop::fill_headers(query.headers));
-                let selected = vary::selects(head, secret, headers);
+                let headers = filled.get_or_insert_with(|| {
+                    let mut sent = (query.build_fill_headers)();
+                    query.site.request_headers.apply(&mut sent);
+                    sent
+                });
+                let selected = shared_files::selects(query.site, head, secret, headers);
                 if !selected {
-                    variant.set(vary::key(secret, &query.key, head, headers));
+                    variant.set(shared_files::find_variant_key(
+                        query.site, secret, &query.key, head, headers,
+                    ));
                 }
                 selected
             };
@@ -194,7 +199,8 @@ impl FetcherState {
         other: &ObjectHead,
         request: &FetchRequest,
     ) -> Option<ObjectKey> {
-        vary::key(&self.secret, url, other, &request.headers)
+        let sent = vary::as_sent(&request.site, &request.headers);
+        shared_files::find_variant_key(&request.site, &self.secret, url, other, &sent)
             .filter(|variant| *variant != request.key)
     }
 
@@ -209,6 +215,8 @@ impl FetcherState {
         let is_anonymous = may_be_anonymous(&headers)
             && request.credentials().is_empty()
             && request.own_target() == &*request.target;
+        let is_compared = request.is_as_guest && !request.is_from_node;
+        let users_mark = shared_files::find_users_mark(&request.site, &headers, is_compared);
         let mut headers = parts::marked(tags::store_tags(&request.site, headers), None);
         if rules.set_cookie != SetCookie::Store {
             headers.retain(|header| header.name != "set-cookie");
@@ -226,8 +234,10 @@ impl FetcherState {
                 || request.credentials().has_authorization()
                 || request.fills_as_site()
                 || site.identity.is_signed(request.own_target()));
-        let mut headers = vary::marked(headers, &self.secret, &request.headers);
+        let mut headers =
+            vary::marked(headers, &self.secret, &vary::as_sent(site, &request.headers));
         headers.extend(is_for_login.then(rights::headers::build_login_mark));
+        headers.extend(users_mark);
         mark_guest_document(&mut headers, &request.credentials());
         headers.extend(find_source_mark(site, &headers, source));
         headers.extend(site.stamp.to_headers(is_anonymous));
