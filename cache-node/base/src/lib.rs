@@ -14,6 +14,7 @@
 //! | [`exchange`] | one HTTP request to an admin listener |
 //! | [`membership`] | PURE: the members of the cluster |
 //! | [`health`] | PURE: the verdict on a cluster's health |
+//! | [`memory`] | the budget for the memory of transfers |
 //! | [`metrics`], [`telemetry`], [`trace`], [`events`] | metrics, traces and recent log lines |
 //! | [`signals`], [`refusals`], [`current`] | signals, logged refusals, replaceable values |
 
@@ -53,6 +54,7 @@ pub mod health;
 pub mod input;
 pub mod listeners;
 pub mod membership;
+pub mod memory;
 pub mod metrics;
 pub mod read_mostly;
 pub mod refusals;

@@ -1,0 +1,109 @@
+//! PURE. Decides what the budget grants. Each kind of use stops at a mark of its own, so that a
+//! filling budget first costs speed, then misses, then the other requests of the site that has
+//! filled it, and only then those of other sites.
+
+use super::MemoryUse;
+use super::sizes::PIECE_BYTES_MIN;
+
+/// The marks are in parts of the capacity.
+const PARTS: u64 = 32;
+/// Extras for transfers of any pace.
+const SPARE_MARK: u64 = 16;
+/// Extras that a transfer has earned by its pace.
+const EARNED_MARK: u64 = 26;
+/// Fetches stop before requests, so that hits and stale copies can still be served.
+const FETCH_MARK: u64 = 27;
+const REQUEST_MARK: u64 = 28;
+const WAITING_MARK: u64 = 29;
+/// New connections and streams, and responses that have begun.
+const CONNECTION_MARK: u64 = 30;
+/// A site may pass its marks by this many parts, less what it holds.
+const SITE_RESERVE_PARTS: u64 = 4;
+/// Slow transfers may hold this part of the capacity as extras, or half of what exceeds
+/// [`SHARES_BYTES`] if that is more. They cannot give them back when further clients arrive.
+const SPARE_PART: u64 = 8;
+/// Enough for the shares of the default number of connections.
+const SHARES_BYTES: u64 = 512 * 1024 * 1024;
+
+/// How full a budget is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MemoryLevel {
+    /// The size of the budget.
+    pub capacity_bytes: u64,
+    /// All shares and extras.
+    pub held_bytes: u64,
+    /// The extras of transfers that may be slow.
+    pub spare_bytes: u64,
+}
+
+impl MemoryLevel {
+    fn mark_bytes(self, mark: u64) -> u64 {
+        self.capacity_bytes * mark / PARTS
+    }
+
+    fn site_mark_bytes(self, mark: u64, site_bytes: u64) -> u64 {
+        let reserve_bytes = self.mark_bytes(SITE_RESERVE_PARTS).saturating_sub(site_bytes);
+        (self.mark_bytes(mark) + reserve_bytes).min(self.capacity_bytes)
+    }
+
+    fn spare_bytes_max(self) -> u64 {
+        (self.capacity_bytes / SPARE_PART).max(self.capacity_bytes.saturating_sub(SHARES_BYTES) / 2)
+    }
+
+    /// Whether a transfer may take a large extra that has a limit of its own.
+    pub fn is_half_free(self) -> bool {
+        self.held_bytes < self.mark_bytes(SPARE_MARK)
+    }
+
+    /// Whether a transfer of any pace may hold a whole chunk.
+    pub fn has_spare(self) -> bool {
+        self.is_half_free() && self.spare_bytes < self.spare_bytes_max()
+    }
+
+    /// Whether transfers may hold several chunks each. These never take all spare memory, so they
+    /// force no reader to use small pieces.
+    pub fn allows_batches(self) -> bool {
+        self.is_half_free() && self.spare_bytes < self.spare_bytes_max() / 2
+    }
+
+    /// Whether memory may be taken that will be returned soon.
+    pub fn has_room(self) -> bool {
+        self.held_bytes < self.mark_bytes(EARNED_MARK)
+    }
+
+    /// The largest piece that a transfer may hold, if it moves `paced_bytes` per period.
+    pub fn piece_bytes(self, paced_bytes: u64) -> usize {
+        if self.has_spare() {
+            usize::MAX
+        } else if self.has_room() {
+            usize::try_from(paced_bytes).unwrap_or(usize::MAX).max(PIECE_BYTES_MIN)
+        } else {
+            PIECE_BYTES_MIN
+        }
+    }
+
+    /// Whether a further connection, or a further stream of HTTP/2, may begin.
+    pub fn accepts_connections(self) -> bool {
+        self.held_bytes < self.mark_bytes(CONNECTION_MARK)
+    }
+
+    /// Whether everything is taken, including the reserve of the sites that hold little.
+    pub fn is_exhausted(self) -> bool {
+        self.held_bytes >= self.capacity_bytes
+    }
+
+    /// Whether a site that holds `site_bytes` gets a further share.
+    pub(super) fn admits(self, purpose: MemoryUse, site_bytes: u64, bytes: u64) -> bool {
+        let mark = if purpose == MemoryUse::Fetches { FETCH_MARK } else { REQUEST_MARK };
+        self.held_bytes + bytes <= self.site_mark_bytes(mark, site_bytes)
+    }
+
+    /// Whether a further request of a site that holds `site_bytes` may wait for its share.
+    pub(super) fn may_wait(self, site_bytes: u64) -> bool {
+        self.held_bytes < self.site_mark_bytes(WAITING_MARK, site_bytes)
+    }
+
+    pub(super) fn admits_continuation(self, bytes: u64) -> bool {
+        self.held_bytes + bytes <= self.mark_bytes(CONNECTION_MARK)
+    }
+}
