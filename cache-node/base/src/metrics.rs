@@ -50,6 +50,7 @@ mod frequent_names;
 mod index;
 mod labels;
 mod machine;
+mod memory;
 mod miss_curve;
 mod overload;
 mod pins;
@@ -70,6 +71,7 @@ pub use labels::{
     AdminRefusal, ClientLimit, PerRefusal, PerSource, ResponseSource, StaleReason, StatusClass,
 };
 pub use machine::{CertificateMetrics, DiskMetrics, MemberMetrics};
+pub use memory::MemoryMetrics;
 pub use miss_curve::{CURVE_PERCENTS, MissCurveMetrics};
 pub use overload::{OverloadCause, PerOverloadCause};
 pub use pins::PinMetrics;

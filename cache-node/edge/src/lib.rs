@@ -31,7 +31,8 @@ mod socket;
 mod splice;
 
 use shoal_base::{
-    clock, current, generations, membership, metrics, refusals, secrets, tasks, text, tls, trace,
+    clock, current, generations, membership, memory, metrics, refusals, secrets, tasks, text, tls,
+    trace,
 };
 use shoal_store as store;
 use shoal_tier::directory;

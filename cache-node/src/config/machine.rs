@@ -38,7 +38,7 @@ pub(crate) fn memory_bytes() -> Option<u64> {
 
 /// The lowest memory limit of the process's cgroup and those above it.
 fn cgroup_limit_bytes() -> Option<u64> {
-    find_cgroup_limit(|file| std::fs::read_to_string(file).unwrap_or_default())
+    find_cgroup_limit(read_text)
 }
 
 /// PURE. `read` returns a file's text, which is empty if the file is missing.
@@ -82,11 +82,48 @@ fn list_limit_files(own: &str, mounts: &str) -> Vec<PathBuf> {
     files
 }
 
+/// The kernel's files that report how much memory this process uses. Reading them never waits for a disk.
+pub(crate) struct UsageFiles {
+    /// The file with the sockets' memory in the process's cgroup, and the start of its line.
+    sockets: Option<(PathBuf, &'static str)>,
+}
+
+impl UsageFiles {
+    pub(crate) fn find() -> Self {
+        let [own, mounts] =
+            ["cgroup", "mountinfo"].map(|file| read_text(&Path::new("/proc/self").join(file)));
+        let sockets = list_limit_files(&own, &mounts).into_iter().find_map(|limit| {
+            let (file, start) = match limit.file_name()?.to_str()? {
+                "memory.max" => ("memory.stat", "sock "),
+                "memory.limit_in_bytes" => ("memory.kmem.tcp.usage_in_bytes", ""),
+                _ => return None,
+            };
+            limit.exists().then(|| (limit.with_file_name(file), start))
+        });
+        Self { sockets }
+    }
+
+    /// The bytes that the kernel cannot reclaim: the process's anonymous memory, and that of sockets.
+    pub(crate) fn read_used_bytes(&self) -> u64 {
+        let anonymous_kib = find_number(&read_text(Path::new("/proc/self/status")), "RssAnon:");
+        let sockets =
+            self.sockets.as_ref().and_then(|(file, start)| find_number(&read_text(file), start));
+        anonymous_kib.unwrap_or(0) * 1024 + sockets.unwrap_or(0)
+    }
+}
+
+/// A file's text; empty if it is missing.
+fn read_text(file: &Path) -> String {
+    std::fs::read_to_string(file).unwrap_or_default()
+}
+
+/// PURE. The number after `start` in the first line that begins with it.
+fn find_number(text: &str, start: &str) -> Option<u64> {
+    text.lines().find_map(|line| line.strip_prefix(start))?.split_whitespace().next()?.parse().ok()
+}
+
 fn physical_memory_bytes() -> Option<u64> {
-    let text = std::fs::read_to_string("/proc/meminfo").ok()?;
-    let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
-    let kibibytes: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
-    kibibytes.checked_mul(1024)
+    find_number(&read_text(Path::new("/proc/meminfo")), "MemTotal:")?.checked_mul(1024)
 }
 
 #[cfg(test)]

@@ -1,14 +1,16 @@
 //! PURE. Fits a member's default sizes to the memory that its process may use, and names the settings
-//! that do not fit. The figures are those of "Sizes" in `docs/operations.md`.
+//! that do not fit. The figures are those of "Memory" in `docs/operations.md`.
+
+use shoal_base::memory::sizes;
 
 use super::Config;
 use crate::membership::ConfiguredRole;
-use crate::store::{HELD_BYTES_MIN, OBJECT_BYTES};
+use crate::store::OBJECT_BYTES;
 use crate::text::units::format_size;
 
 const MIB: u64 = 1024 * 1024;
-/// Memory for a node's code, RocksDB and transfers.
-const NODE_BYTES: u64 = 128 * MIB;
+/// A smaller budget for transfers serves only a few hundred slow clients.
+const TRANSFER_BYTES_MIN: u64 = 64 * MIB;
 /// The write buffers and caches of a large index.
 const INDEX_BYTES: u64 = 256 * MIB;
 /// By default, `store.memory` takes at most the limit divided by this number.
@@ -45,10 +47,10 @@ pub(super) fn check_fit(config: &Config, limit_bytes: u64) -> Option<String> {
         let objects = cache.store.objects_max.unwrap_or_default();
         needs.extend([
             (memory, "store.memory".to_owned()),
-            (memory.max(HELD_BYTES_MIN), "the chunks that slow clients hold of it".to_owned()),
             (cache.edge.buffer_bytes, "edge.buffer_memory".to_owned()),
             ((objects * OBJECT_BYTES) as u64, format!("store.objects = {objects}")),
-            (NODE_BYTES, "RocksDB and transfers".to_owned()),
+            (sizes::PROCESS_BYTES, "the process and RocksDB".to_owned()),
+            (TRANSFER_BYTES_MIN, "transfers".to_owned()),
         ]);
     }
     if config.node.role != ConfiguredRole::Node {
@@ -56,6 +58,7 @@ pub(super) fn check_fit(config: &Config, limit_bytes: u64) -> Option<String> {
             .push((INDEX_BYTES, format!("the index of node.role = {:?}", config.node.role.name())));
     }
     let total = needs.iter().map(|(bytes, _)| *bytes).fold(0, u64::saturating_add);
+    let total = sizes::limit_for_budget(total, 0);
     let parts = needs.iter().filter(|(bytes, _)| *bytes > 0);
     let parts: Vec<_> =
         parts.map(|(bytes, what)| format!("{} for {what}", format_size(*bytes))).collect();

@@ -13,6 +13,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::auto::AutoRole;
 use super::figures::NodeCounters;
+use super::memory_budget::BudgetKeeper;
 use super::routes::{self, CacheNodeCalls};
 use super::upkeep::keep_copies;
 use super::{NodeError, RunningMember, certificates, disk, miss_curve, mode, ready};
@@ -85,6 +86,9 @@ pub(super) async fn run(
 ) -> Result<(), NodeError> {
     let groups = TaskGroups::default();
     let (node, service) = CacheNode::build(running, cache, &groups).await?;
+    let store = node.counters.store.clone();
+    let memory = BudgetKeeper::new(store, cache, running.config.node.role, &running.metrics)?;
+    groups.session.spawn_until_stopped("memory-budget", memory.run());
     let lent = service.lent_objects();
     let prefetches = Arc::<PrefetchJobs>::default();
     node.enable_admin(running, cache, prefetches.clone(), &groups);

@@ -25,6 +25,7 @@ mod capability;
 mod certificates;
 mod disk;
 mod figures;
+mod memory_budget;
 mod miss_curve;
 mod mode;
 mod open_files;

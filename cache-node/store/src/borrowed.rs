@@ -72,7 +72,7 @@ impl Store {
         let memory = &self.shared.disk.memory;
         let earns_room = self.has_spare_room(length)
             && (length >= memory.limit() || memory.was_borrowed(&head.key));
-        !earns_room && self.locate(&head.key).is_none() && !self.shared.is_memory_short()
+        !earns_room && self.locate(&head.key).is_none() && self.shared.memory_level().has_spare()
     }
 
     /// Keeps an object in memory only. The caller must have verified all its `chunks`.

@@ -32,7 +32,7 @@ impl Store {
 
     /// Counts a read of another node's object, and returns whether it should stay off this disk.
     pub fn should_read_unstored(&self, key: ObjectKey, length: u64) -> bool {
-        if !self.is_bulky(length) || self.shared.is_memory_short() {
+        if !self.is_bulky(length) || !self.shared.memory_level().has_spare() {
             return false;
         }
         let written_bytes = self.written_bytes();

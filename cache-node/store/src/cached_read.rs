@@ -46,7 +46,7 @@ impl Store {
             })?
             .open(&shared.disk, &shared.budget);
         let described = shared.find_cached_manifest(key, &found)?;
-        if shared.is_memory_short() || !wanted(described.manifest.head()) {
+        if !wanted(described.manifest.head()) {
             return None;
         }
         let hash = described.manifest.hash(0)?;
@@ -75,7 +75,7 @@ impl StoredObject {
         }
         let buffer = match self.body.slot().and_then(|slot| disk.pack.locate(slot)) {
             Some((pack, offset)) => read_cached(pack, offset, length as usize),
-            None => read_cached_file(&disk.bodies.path(file), length as usize),
+            None => read_cached_file(&disk.bodies.path(file), 0, length as usize),
         };
         let buffer = buffer.filter(|buffer| disk.checksums.verify(buffer, hash))?;
         let chunk = disk.bodies.buffers.count(buffer);

@@ -10,7 +10,7 @@ pub const OBJECTS_MIN: usize = 4096;
 pub const OBJECTS_MAX: usize = 64 * 1024 * 1024;
 /// RAM that an object needs besides the memory cache, in bytes: its row, its place in the index and
 /// its share of the evicted keys.
-pub const OBJECT_BYTES: usize = 128;
+pub const OBJECT_BYTES: usize = shoal_base::memory::sizes::OBJECT_BYTES as usize;
 
 /// The location and limits of a store.
 #[derive(Clone, Debug)]

@@ -90,9 +90,9 @@ pub enum Full {
     /// The store has its maximum number of objects, and all are in use.
     #[error("all of {objects_max} objects are in use")]
     Objects { objects_max: usize },
-    /// The maximum number of objects is being filled.
-    #[error("{partials_max} objects are being filled already")]
-    Partials { partials_max: usize },
+    /// The budget for the memory of transfers is used up.
+    #[error("the node has no memory for another fill; raise its memory limit")]
+    Memory,
 }
 
 /// Why a read from disk failed.

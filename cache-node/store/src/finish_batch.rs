@@ -2,7 +2,7 @@
 //! the free space, which together cost more than storing a small object.
 //!
 //! Invariants: each object is committed by itself and gets its own result, in the order of the
-//! queue. Its readers are served from memory meanwhile. [`super::shared::PARTIALS_MAX`] bounds the
+//! queue. Its readers are served from memory meanwhile. The budget for memory bounds the
 //! queue.
 
 use std::sync::Arc;

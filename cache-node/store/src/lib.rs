@@ -14,7 +14,8 @@
 //! | top | [`api`] | opening, lookups, closing |
 //! | | [`recover`], [`write_recovery`], [`scrub`], [`full_start`] | the start; recovery after a failed write; checking every file; a start on a full disk |
 //! | objects | [`protection`], [`bulky`] | objects that must not be evicted; those too large for a second copy |
-//! | | [`slices`], [`partial`], [`pieces`] | reads under memory pressure; an object being filled; adding missing chunks |
+//! | | [`slices`], [`partial`], [`pieces`] | reads of less than a chunk; an object being filled; adding missing chunks |
+//! | | [`blocks`] | verified reads of a part of a chunk |
 //! | | [`borrowed`] | small objects that are only in memory |
 //! | | [`read_ahead`], [`chunk_read`], [`cached_read`] | reads in batches, one by one, and without waiting |
 //! | | [`damage`], [`object`] | damaged chunks; an object in use by a reader |
@@ -24,6 +25,7 @@
 //! | storage | [`body`], [`pack`], [`bodies`], [`page_cache`] | a body in use; the file that small bodies share; the other files |
 //! | | [`catalog`], [`database`], [`health`] | records and manifests; their RocksDB; whether it accepts writes |
 //! | | [`memory`], [`pages`], [`checksums`] | the memory cache; chunks that the kernel sends without a copy; the verification of reads |
+//! | | [`disk_queue`] | the disk work of transfers that hold no whole chunk |
 //! | | [`buffers`], [`chunk_buffer`], [`budget`] | counted and reused buffers; the byte budget |
 //! | rules | [`miss_curve`], [`eviction`], [`cut`], [`expiry`] | the misses of other sizes; which entries, chunks and expired objects to evict |
 //! | | [`sizing`], [`config`], [`sync_pace`] | the limits on this machine; when a file is synced |
@@ -55,6 +57,7 @@
 
 mod absent;
 mod api;
+mod blocks;
 mod bodies;
 mod body;
 mod borrowed;
@@ -73,6 +76,7 @@ mod contents;
 mod cut;
 mod damage;
 mod database;
+mod disk_queue;
 mod error;
 mod expiry;
 mod file_ids;
@@ -111,14 +115,13 @@ mod tests;
 
 use shoal_base::{clock, metrics, tasks};
 
-pub use buffers::HELD_BYTES_MIN;
 pub use chunk_buffer::ChunkBuffer;
 pub use config::{OBJECT_BYTES, OBJECTS_MAX, OBJECTS_MIN, StoreConfig};
 pub use contents::{LIST_MAX, Usage};
 pub use cut::CUT_FROM_BYTES;
 pub use error::{Full, Result, StoreError};
 pub use object::{Hit, StoredObject};
-pub use partial::{ChunkWrite, PartialObject, ReadPosition};
+pub use partial::{ChunkWrite, PartialObject, ReadPosition, SpillOutcome, SpilledChunk};
 pub use room::Priority;
 pub use shared::Store;
 pub use shoal_eviction as eviction;

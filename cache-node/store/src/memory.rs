@@ -398,6 +398,7 @@ impl MemoryCache {
     }
 
     fn update_gauge(&self, state: &MemoryState) {
+        self.buffers.memory_budget.set_cached_bytes(state.eviction.bytes());
         self.gauge.set(i64::try_from(state.eviction.bytes()).unwrap_or(i64::MAX));
     }
 }

@@ -88,11 +88,6 @@ impl StoredObject {
         self.borrowed.is_some()
     }
 
-    /// Whether readers should use [`StoredObject::read_slice`].
-    pub fn is_memory_short(&self) -> bool {
-        !self.is_borrowed() && self.shared.is_memory_short()
-    }
-
     /// Whether all chunks are present.
     pub fn is_whole(&self) -> bool {
         self.absent.as_ref().is_none_or(|absent| absent.count() == 0)
@@ -152,7 +147,7 @@ impl StoredObject {
     pub async fn pages(&self, index: u32) -> Option<Pages> {
         let manifest = &self.described.manifest;
         // Bodies of one chunk are served as a whole.
-        if manifest.chunk_count() < 2 || self.is_memory_short() {
+        if manifest.chunk_count() < 2 || !self.shared.memory_level().has_spare() {
             return None;
         }
         let memory = &self.shared.disk.memory;

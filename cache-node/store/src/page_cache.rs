@@ -15,13 +15,13 @@ pub(super) fn supports_cached_reads(dir: &Path) -> bool {
     statfs(dir).is_ok_and(|facts| LOCAL_FILE_SYSTEMS.contains(&(facts.f_type as u32)))
 }
 
-/// Reads the first `length` bytes of a file, if its path and all these bytes are cached. Needs Linux
+/// Reads `length` bytes of a file, if its path and all these bytes are cached. Needs Linux
 /// 5.12.
-pub(super) fn read_cached_file(path: &Path, length: usize) -> Option<Vec<u8>> {
+pub(super) fn read_cached_file(path: &Path, offset: u64, length: usize) -> Option<Vec<u8>> {
     // Updating the access time could wait for the journal.
     let flags = OFlags::RDONLY | OFlags::CLOEXEC | OFlags::NOFOLLOW | OFlags::NOATIME;
     let file = openat2(CWD, path, flags, Mode::empty(), ResolveFlags::CACHED).ok()?;
-    read_cached(file, 0, length)
+    read_cached(file, offset, length)
 }
 
 pub(super) fn read_cached(file: impl AsFd, offset: u64, length: usize) -> Option<Vec<u8>> {

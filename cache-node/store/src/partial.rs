@@ -8,20 +8,22 @@
 
 mod file;
 pub(super) mod pass_through;
+mod spill;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use shoal_base::memory::{MemoryBudget, MemoryShare, MemoryUse};
 use shoal_proto::limits::SMALL_OBJECT_BYTES_MAX;
 use shoal_proto::{ChunkHash, Manifest, ObjectHead};
-use tokio::sync::OwnedSemaphorePermit;
 
 pub use self::file::ChunkWrite;
 use self::file::FileTurns;
 use self::pass_through::PassThrough;
 pub use self::pass_through::ReadPosition;
+pub use self::spill::{SpillOutcome, SpilledChunk};
 use super::body::{Body, Reclaim};
 use super::budget::Reservation;
 use super::chunk_buffer::ChunkBuffer;
@@ -30,12 +32,14 @@ use super::finish_queue::DiskSpace;
 use super::memory::{CachedManifest, copy_header_values};
 use super::object::StoredObject;
 use super::record::{BodyLocation, BodyRow, has_own_file};
-use super::shared::{PARTIALS_MAX, StoreState};
+use super::shared::StoreState;
 use super::written::WrittenChunks;
 use super::{Store, charge, lock};
 
 /// How much is evicted if the disk is too full for an object's record, in bytes.
 const RECORD_ROOM_BYTES: u64 = 1024 * 1024;
+/// The memory of an object being filled, besides its chunks, in bytes.
+pub(super) const PARTIAL_BYTES: u64 = 2 * 1024;
 
 /// An object being filled. Dropping the last reference abandons it.
 #[derive(Debug)]
@@ -49,7 +53,7 @@ pub struct PartialObject {
     finish_turn: Mutex<()>,
     may_finish_late: AtomicBool,
     pub(super) passing: PassThrough,
-    _permit: Option<OwnedSemaphorePermit>,
+    _share: MemoryShare,
 }
 
 #[derive(Debug)]
@@ -86,13 +90,12 @@ impl Store {
         let shared = &self.shared;
         let written = WrittenChunks::new(&head)?;
         shared.check_health(head.key)?;
-        let permit = Arc::clone(&shared.partials).try_acquire_owned().map_err(|_| {
-            let cause = Full::Partials { partials_max: PARTIALS_MAX };
-            shared.full(head.length.unwrap_or(0), cause)
-        })?;
+        if shared.memory_level().is_exhausted() {
+            return Err(shared.full(head.length.unwrap_or(0), Full::Memory));
+        }
         let whole_bytes = head.length.map(|length| charge::for_object(&head, length));
         let reservation = shared.reserve(whole_bytes.unwrap_or(charge::for_head(&head))).await?;
-        PartialObject::new(shared, head, written, reservation, Some(permit))
+        PartialObject::new(shared, head, written, reservation)
     }
 
     /// Begins to receive an object for which [`Store::should_borrow`] is true.
@@ -104,7 +107,7 @@ impl Store {
         self.shared.check_health(head.key)?;
         let written = WrittenChunks::new(&head)?;
         let nothing = self.shared.budget.empty_reservation();
-        let partial = PartialObject::new(&self.shared, head, written, nothing, None)?;
+        let partial = PartialObject::new(&self.shared, head, written, nothing)?;
         lock(&partial.state).borrowed = Some(BTreeMap::new());
         Ok(partial)
     }
@@ -137,7 +140,7 @@ impl Store {
     ) -> Result<Arc<PartialObject>> {
         let written = WrittenChunks::new(&head)?;
         let nothing = self.shared.budget.empty_reservation();
-        let partial = PartialObject::new(&self.shared, head, written, nothing, None)?;
+        let partial = PartialObject::new(&self.shared, head, written, nothing)?;
         partial.stop_storing(error);
         Ok(partial)
     }
@@ -149,7 +152,6 @@ impl PartialObject {
         mut head: ObjectHead,
         written: WrittenChunks,
         reservation: Reservation,
-        _permit: Option<OwnedSemaphorePermit>,
     ) -> Result<Arc<Self>> {
         copy_header_values(&mut head.headers);
         let body = shared.new_body(reservation.bytes())?;
@@ -171,13 +173,32 @@ impl PartialObject {
             finish_turn: Mutex::default(),
             may_finish_late: AtomicBool::new(false),
             passing: PassThrough::default(),
-            _permit,
+            _share: shared.memory_budget().charge(MemoryUse::Fetches, PARTIAL_BYTES),
         }))
     }
 
     /// The response head.
     pub fn head(&self) -> &Arc<ObjectHead> {
         &self.head
+    }
+
+    /// The node's budget for the memory of transfers.
+    pub fn memory_budget(&self) -> &MemoryBudget {
+        self.shared.memory_budget()
+    }
+
+    /// The length of a chunk; that of a whole chunk while the body's length is unknown.
+    pub(super) fn written_length(&self, index: u32) -> u32 {
+        lock(&self.state).written.chunk_length(index)
+    }
+
+    /// Returns a chunk that is only in this object's memory.
+    pub(super) fn find_held_chunk(&self, index: u32) -> Option<Bytes> {
+        let state = lock(&self.state);
+        let borrowed = state.borrowed.as_ref().and_then(|chunks| chunks.get(&index));
+        let held = borrowed.or(if index == 0 { state.inline.as_ref() } else { None }).cloned();
+        drop(state);
+        held.or_else(|| self.passing.chunk(index))
     }
 
     /// The hash of a chunk that was received.
@@ -279,15 +300,7 @@ impl PartialObject {
     /// [`StoreError::NoChunk`] if the chunk was not received; [`StoreError::Corrupt`] if the disk
     /// returned other data, in which case the object cannot be finished.
     pub async fn read_chunk(self: &Arc<Self>, index: u32) -> Result<Bytes> {
-        let (inline, done) = {
-            let state = lock(&self.state);
-            let borrowed = state.borrowed.as_ref().and_then(|chunks| chunks.get(&index));
-            (
-                borrowed.or(if index == 0 { state.inline.as_ref() } else { None }).cloned(),
-                state.done.clone(),
-            )
-        };
-        if let Some(held) = inline.or_else(|| self.passing.chunk(index)) {
+        if let Some(held) = self.find_held_chunk(index) {
             return Ok(held);
         }
         if !self.has_chunk(index) {
@@ -297,6 +310,7 @@ impl PartialObject {
             return Ok(chunk);
         }
         self.note_cached(index);
+        let done = lock(&self.state).done.clone();
         if let Some(done) = done {
             return done.read_chunk(index).await.map(|(chunk, _)| chunk);
         }

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
+use shoal_base::memory::MemoryUse;
 use shoal_proto::limits::{CHUNK_BYTES_MAX, SMALL_OBJECT_BYTES_MAX};
 
 use super::object::StoredObject;
@@ -40,12 +41,12 @@ impl StoredObject {
         } else {
             Vec::new()
         };
-        if indexes.is_empty() || !self.shared.has_spare_memory() {
+        if indexes.is_empty() || !self.shared.memory_level().allows_batches() {
             return ready(BTreeMap::new()).boxed();
         }
         let caches = self.is_worth_caching(are_shared);
         // Counted from now on, so that a burst of readers cannot all find spare memory.
-        let promised = disk.bodies.buffers.count_bytes(CHUNK_BYTES_MAX.into());
+        let promised = self.shared.memory_budget().charge(MemoryUse::Spare, CHUNK_BYTES_MAX.into());
         let object = Arc::clone(self);
         let read = move || {
             let _promised = promised;

@@ -15,7 +15,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, RwLock};
 
 use shoal_proto::ObjectKey;
-use tokio::sync::{Semaphore, broadcast, watch};
+use tokio::sync::{broadcast, watch};
 
 use super::FileId;
 use super::absent::Absent;
@@ -33,7 +33,7 @@ use super::paged_list::PagedList;
 use super::record::{BodyLocation, ObjectRecord};
 use super::room::space;
 use super::scrub::Scrub;
-use super::shared::{LOSSES_MAX, PARTIALS_MAX, StoreState};
+use super::shared::{LOSSES_MAX, StoreState};
 use super::sizing::{BUDGET_BYTES_MIN, Sizing};
 use super::table::ObjectTable;
 use crate::metrics::StoreMetrics;
@@ -106,7 +106,7 @@ pub(super) fn open(
         full_at_bytes: u64::MAX.into(),
         bulky: Default::default(),
         damaged: Mutex::default(),
-        partials: Arc::new(Semaphore::new(PARTIALS_MAX)),
+        disk_queue: Default::default(),
         table: RwLock::new(table),
         evict_turn: Arc::default(),
         objects_max,

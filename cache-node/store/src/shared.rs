@@ -8,12 +8,13 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, RwLock, Weak};
 
+use shoal_base::memory::{MemoryBudget, MemoryLevel};
 use shoal_proto::{ObjectId, ObjectKey};
-use tokio::sync::{Semaphore, broadcast, watch};
+use tokio::sync::{broadcast, watch};
 
 use super::body::{Body, Disk};
 use super::budget::Budget;
-use super::buffers::HELD_BYTES_MIN;
+use super::disk_queue::DiskQueue;
 use super::error::{Full, Result, StoreError};
 use super::file_ids::{FileId, FileIds};
 use super::finish_queue::FinishQueue;
@@ -24,8 +25,6 @@ use crate::tasks;
 
 /// Most loss reports that a slow receiver may fall behind before it misses some.
 pub(super) const LOSSES_MAX: usize = 4096;
-/// Most objects that are filled at the same time.
-pub(super) const PARTIALS_MAX: usize = 2048;
 
 /// The damaged chunks of protected objects, by key and file. No set is empty.
 pub(super) type DamagedChunks = Mutex<BTreeMap<(ObjectKey, FileId), BTreeSet<u32>>>;
@@ -47,6 +46,13 @@ pub struct Store {
     pub(super) shared: Arc<StoreState>,
 }
 
+impl Store {
+    /// The node's budget for the memory of transfers. It has no limit until the node sets one.
+    pub fn memory_budget(&self) -> &MemoryBudget {
+        self.shared.memory_budget()
+    }
+}
+
 /// The store's parts.
 #[derive(Debug)]
 pub(super) struct StoreState {
@@ -62,7 +68,7 @@ pub(super) struct StoreState {
     pub(super) bulky: Mutex<BulkyHistory>,
     /// Locked after the table.
     pub(super) damaged: DamagedChunks,
-    pub(super) partials: Arc<Semaphore>,
+    pub(super) disk_queue: DiskQueue,
     pub(super) table: RwLock<ObjectTable>,
     pub(super) evict_turn: Arc<tokio::sync::Mutex<()>>,
     pub(super) objects_max: usize,
@@ -82,19 +88,12 @@ pub(super) struct StoreState {
 pub(super) type Turn<'a> = MutexGuard<'a, ()>;
 
 impl StoreState {
-    /// Whether transfers may hold several chunks each. They take at most a quarter of what readers may
-    /// hold, so that they never force a reader to use slices.
-    pub(super) fn has_spare_memory(&self) -> bool {
-        let memory = &self.disk.memory;
-        let spare_bytes = memory.limit().max(HELD_BYTES_MIN) / 4;
-        self.disk.bodies.buffers.bytes() < memory.bytes().saturating_add(spare_bytes)
+    pub(super) fn memory_budget(&self) -> &MemoryBudget {
+        &self.disk.bodies.buffers.memory_budget
     }
 
-    /// Whether readers hold so much memory that they should read slices.
-    pub(super) fn is_memory_short(&self) -> bool {
-        let memory = &self.disk.memory;
-        let held_max = memory.limit().max(HELD_BYTES_MIN);
-        self.disk.bodies.buffers.bytes() > memory.bytes().saturating_add(held_max)
+    pub(super) fn memory_level(&self) -> MemoryLevel {
+        self.memory_budget().level()
     }
 
     pub(super) fn commit_turn(&self) -> Turn<'_> {

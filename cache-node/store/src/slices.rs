@@ -1,100 +1,123 @@
-//! Limits the memory of chunks that readers hold. A slow client keeps a chunk in memory until it
-//! has received it, and there may be thousands of such clients. If chunks in memory exceed a limit,
-//! readers get one slice of a chunk at a time.
+//! Reads a chunk in *slices*, for readers to whom the budget for memory grants no whole chunk. A slow
+//! client then holds only a slice, and the rest waits on disk.
 //!
-//! Invariant: slices are verified like chunks. The hashes of all slices are computed from the verified
-//! chunk, and checked when a slice is read later.
+//! Invariant: slices are verified like chunks. The first one comes from the whole verified chunk, which
+//! also yields the checksums for the others.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
+use shoal_base::memory::MemoryUse;
 use shoal_proto::ChunkHash;
 
+use super::blocks::{BLOCK_BYTES, BlockChecksums};
 use super::body::Body;
 use super::error::Result;
 use super::object::StoredObject;
 use super::partial::PartialObject;
+use super::record::has_own_file;
 use super::shared::StoreState;
-use crate::tasks;
-
-/// Size of a slice in bytes.
-pub(super) const SLICE_BYTES: usize = 64 * 1024;
 
 /// A reader's state while it reads a chunk in slices.
 #[derive(Debug, Default)]
 pub struct Slices {
     chunk: u32,
-    /// Length of the chunk in bytes.
-    length: usize,
-    /// Hashes of the chunk's slices; empty while chunks are read as a whole.
-    hashes: Vec<ChunkHash>,
+    /// Empty until the chunk has been loaded from its file.
+    blocks: BlockChecksums,
+}
+
+/// A chunk on disk.
+#[derive(Clone, Copy)]
+struct ChunkPlace {
+    index: u32,
+    offset: u64,
+    length: u32,
+    hash: ChunkHash,
+}
+
+/// Copies the bytes after `from`, up to the end of a block. A slice would keep the whole chunk alive.
+fn copy_slice(chunk: &[u8], from: usize, bytes_max: usize) -> Bytes {
+    let end = (from / BLOCK_BYTES + (bytes_max / BLOCK_BYTES).max(1)).saturating_mul(BLOCK_BYTES);
+    Bytes::copy_from_slice(&chunk[from.min(chunk.len())..end.min(chunk.len())])
 }
 
 impl Slices {
-    /// Returns the data of chunk `index`, which is at `start` in the file, after `from`: all of it,
-    /// or one slice if memory is short. `chunk` reads the whole verified chunk.
-    async fn read(
+    /// Returns a slice; `None` if the chunk cannot be read. A read of the whole then reports why.
+    async fn read_from_disk(
         &mut self,
         shared: &StoreState,
         body: &Arc<Body>,
-        index: u32,
-        start: u64,
+        place: ChunkPlace,
         from: usize,
-        chunk: impl Future<Output = Result<Bytes>>,
-    ) -> Result<Bytes> {
-        if let Some(slice) = self.read_next(body, index, start, from).await {
-            return Ok(slice);
-        }
-        let chunk = chunk.await?;
-        let from = from.min(chunk.len());
-        if chunk.len() <= SLICE_BYTES || !shared.is_memory_short() {
-            self.hashes.clear();
-            return Ok(chunk.slice(from..));
-        }
-        let end = chunk.len().min((from / SLICE_BYTES + 1) * SLICE_BYTES);
-        let slice = Bytes::copy_from_slice(&chunk[from..end]);
-        if self.chunk != index || self.hashes.is_empty() {
-            self.chunk = index;
-            self.length = chunk.len();
-            let hash = move || chunk.chunks(SLICE_BYTES).map(ChunkHash::from_chunk).collect();
-            self.hashes = tasks::blocking("store-slices", hash).await?;
-        }
-        Ok(slice)
-    }
-
-    /// Reads the next slice of the current chunk; `None` if the whole chunk must be read, because it
-    /// is not the current one or the data has changed.
-    async fn read_next(
-        &self,
-        body: &Arc<Body>,
-        index: u32,
-        start: u64,
-        from: usize,
+        bytes_max: usize,
     ) -> Option<Bytes> {
-        let at = from / SLICE_BYTES;
-        let hash = if self.chunk == index { self.hashes.get(at) } else { None };
-        let hash = *hash?;
-        let length = SLICE_BYTES.min(self.length - at * SLICE_BYTES);
+        let ChunkPlace { index, offset, length, hash } = place;
+        if let Some(chunk) = shared.disk.memory.chunk(body.id(), index) {
+            return Some(copy_slice(&chunk, from, bytes_max));
+        }
+        if self.chunk == index
+            && let Some(read) = self.blocks.plan_read(offset, from, bytes_max)
+        {
+            return read.read_blocks(shared, body).await;
+        }
         let body = Arc::clone(body);
-        let offset = start + (at * SLICE_BYTES) as u64;
-        let read = move || {
-            let slice = body.file.read_at(length, offset).ok()?;
-            (ChunkHash::from_chunk(&slice) == hash).then_some(slice)
+        let load = move || {
+            let chunk = body.read(index, offset, length, hash).ok()?;
+            let mut blocks = BlockChecksums::default();
+            if offset > 0 || has_own_file(length.into()) {
+                blocks.add_blocks(&chunk);
+            }
+            Some((copy_slice(&chunk, from, bytes_max), blocks))
         };
-        let slice = tasks::blocking("store-slice", read).await.ok()??;
-        Some(slice.slice((from % SLICE_BYTES).min(length)..))
+        let (slice, blocks) = shared.disk_queue.run_in_turn(load).await??;
+        *self = Self { chunk: index, blocks };
+        Some(slice)
     }
 }
 
+/// Returns up to `bytes_max` after `from` of the chunk that `read` reads, which is counted meanwhile.
+async fn read_through_chunk(
+    shared: &StoreState,
+    length: u32,
+    from: usize,
+    bytes_max: usize,
+    read: impl Future<Output = Result<Bytes>>,
+) -> Result<Bytes> {
+    let _promised = shared.memory_budget().charge(MemoryUse::Spare, length.into());
+    let chunk = read.await?;
+    if chunk.len() > bytes_max {
+        return Ok(copy_slice(&chunk, from, bytes_max));
+    }
+    Ok(chunk.slice(from.min(chunk.len())..))
+}
+
 impl StoredObject {
-    /// Returns the data of chunk `index` after `from`: all of it, or one slice if memory is short.
+    /// Returns the data of chunk `index` after `from`: all of it, or a slice if the chunk is longer than
+    /// `bytes_max`.
     ///
     /// # Errors
     /// As [`StoredObject::read_chunk`].
-    pub async fn read_slice(&self, index: u32, from: usize, slices: &mut Slices) -> Result<Bytes> {
-        let chunk = async { self.read_chunk(index).await.map(|(chunk, _)| chunk) };
-        let start = self.offset(index);
-        slices.read(&self.shared, &self.body, index, start, from, chunk).await
+    pub async fn read_slice(
+        &self,
+        index: u32,
+        from: usize,
+        bytes_max: usize,
+        slices: &mut Slices,
+    ) -> Result<Bytes> {
+        let length = self.manifest().chunk_length(index);
+        if length as usize > bytes_max
+            && self.has_chunk(index)
+            && !self.is_borrowed()
+            && let Some(hash) = self.manifest().hash(index)
+        {
+            let place = ChunkPlace { index, offset: self.offset(index), length, hash };
+            let read = slices.read_from_disk(&self.shared, &self.body, place, from, bytes_max);
+            if let Some(slice) = read.await {
+                return Ok(slice);
+            }
+        }
+        let read = async { self.read_chunk(index).await.map(|(chunk, _)| chunk) };
+        read_through_chunk(&self.shared, length, from, bytes_max, read).await
     }
 }
 
@@ -107,9 +130,21 @@ impl PartialObject {
         self: &Arc<Self>,
         index: u32,
         from: usize,
+        bytes_max: usize,
         slices: &mut Slices,
     ) -> Result<Bytes> {
-        let start = self.offset(index);
-        slices.read(&self.shared, &self.body, index, start, from, self.read_chunk(index)).await
+        let length = self.written_length(index);
+        if length as usize > bytes_max
+            && self.has_chunk(index)
+            && self.find_held_chunk(index).is_none()
+            && let Some(hash) = self.hash(index)
+        {
+            let place = ChunkPlace { index, offset: self.offset(index), length, hash };
+            let read = slices.read_from_disk(&self.shared, &self.body, place, from, bytes_max);
+            if let Some(slice) = read.await {
+                return Ok(slice);
+            }
+        }
+        read_through_chunk(&self.shared, length, from, bytes_max, self.read_chunk(index)).await
     }
 }

@@ -334,7 +334,7 @@ impl FollowerStream {
     async fn send_tail(&mut self, live: &Live, index: u32) {
         let arrived = live.tail_length(index);
         while let Some(schedule) = self.schedule.as_mut().filter(|it| it.sent() < arrived)
-            && let Some(data) = live.tail_from(index, schedule.sent())
+            && let Some(data) = live.read_tail(index, schedule.sent(), usize::MAX).await
         {
             let offset = schedule.sent();
             schedule.record_piece(data.len());

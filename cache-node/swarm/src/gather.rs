@@ -14,6 +14,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{AbortHandle, Abortable, BoxFuture};
 use futures::stream::{self, FuturesUnordered, StreamExt, TryStreamExt};
+use shoal_base::memory::{MemoryShare, MemoryUse};
 use shoal_proto::wire::v1::{self, follow_failed::Reason};
 use shoal_proto::{ChunkHash, ErrorKind, Manifest, NodeId, RpcError};
 use tokio::sync::{mpsc, watch};
@@ -182,6 +183,8 @@ struct GatherRun<'a> {
     /// The node whose fill is followed.
     filler: Option<NodeId>,
     swarm: Swarm,
+    /// Counts the chunks in flight beyond the first, which the flight's share covers.
+    extra: MemoryShare,
     writer: ChunkWriter<ChunkArrival>,
     /// Whether the writer has completed a chunk since the last tick.
     has_written: bool,
@@ -229,6 +232,7 @@ impl<'a> GatherRun<'a> {
             wanted,
             filler: None,
             swarm,
+            extra: live.memory_budget().charge(MemoryUse::Buffers, 0),
             writer: ChunkWriter::new(live),
             has_written: false,
             started: clock::monotonic(),
@@ -252,7 +256,10 @@ impl<'a> GatherRun<'a> {
 
     fn on(&mut self, event: SwarmEvent) {
         let now_ms = u64::try_from(clock::since(self.started).as_millis()).unwrap_or(u64::MAX);
+        self.swarm.is_narrow = !self.extra.budget().level().is_half_free();
         let actions = self.swarm.on(now_ms, event);
+        let chunk_bytes = u64::from(self.live.head().chunk_size);
+        self.extra.resize(self.swarm.in_flight_bytes().saturating_sub(chunk_bytes));
         self.actions.extend(actions);
     }
 

@@ -369,14 +369,14 @@ async fn two_fetches_into_one_object_do_not_mix_their_bytes() {
     known.push(0, &"kn".into());
     rest.push(4, &"teen".into());
     assert_eq!((&rest.bytes(4)[..], &hole.bytes(1)[..]), (&b"fourteen"[..], &b"one"[..]));
-    assert_eq!(live.tail_from(4, 4).unwrap(), "teen");
-    assert_eq!(live.tail_from(1, 1).unwrap(), "ne");
+    assert_eq!(live.tail_from(4, 4, usize::MAX).unwrap(), "teen");
+    assert_eq!(live.tail_from(1, 1, usize::MAX).unwrap(), "ne");
     assert_eq!(known.bytes(0), "kn");
-    assert!(live.tail_from(0, 0).is_none(), "it was not verified against its hash yet");
+    assert!(live.tail_from(0, 0, usize::MAX).is_none(), "it was not verified against its hash yet");
     drop(hole);
-    assert!(live.tail_from(1, 0).is_none());
+    assert!(live.tail_from(1, 0, usize::MAX).is_none());
     rest.push(5, &"next".into());
-    assert!(live.tail_from(4, 0).is_none() && rest.bytes(4).is_empty());
+    assert!(live.tail_from(4, 0, usize::MAX).is_none() && rest.bytes(4).is_empty());
 }
 
 #[tokio::test]

@@ -113,6 +113,11 @@ impl MemoryBudget {
         self.0.cached_bytes.store(bytes, Ordering::Relaxed);
     }
 
+    /// The bytes of all chunks in memory, whether cached or not.
+    pub fn chunk_bytes(&self) -> u64 {
+        self.0.chunk_bytes.load(Ordering::Relaxed)
+    }
+
     /// The bytes that are held for one purpose.
     pub fn held_bytes(&self, purpose: MemoryUse) -> u64 {
         let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
@@ -120,7 +125,7 @@ impl MemoryBudget {
         if purpose != MemoryUse::Spare {
             return held_bytes;
         }
-        held_bytes + load(&self.0.chunk_bytes).saturating_sub(load(&self.0.cached_bytes))
+        held_bytes + self.chunk_bytes().saturating_sub(load(&self.0.cached_bytes))
     }
 
     /// How full the budget is now.

@@ -10,7 +10,7 @@ const PERIOD: Duration = Duration::from_millis(250);
 /// A period ends early after this many bytes, which is more than the sockets of a stalled client take.
 const PERIOD_BYTES_MAX: u64 = 1024 * 1024;
 /// The highest pace; no transfer gains from holding more.
-const PACED_BYTES_MAX: u64 = 4 * 1024 * 1024;
+const PACED_BYTES_MAX: u64 = 8 * 1024 * 1024;
 
 /// The recent progress of one transfer.
 #[derive(Clone, Copy, Debug, Default)]
@@ -26,7 +26,8 @@ impl TransferPace {
         self.moved_bytes += bytes;
         let took = now.saturating_duration_since(*self.since.get_or_insert(now));
         if took >= PERIOD || self.moved_bytes >= PERIOD_BYTES_MAX {
-            let scaled = u128::from(self.moved_bytes) * PERIOD.as_micros() / took.as_micros().max(1);
+            let scaled =
+                u128::from(self.moved_bytes) * PERIOD.as_micros() / took.as_micros().max(1);
             let bytes = scaled.min(PACED_BYTES_MAX.into()) as u64;
             let paced_bytes = bytes.checked_ilog2().map_or(0, |power| 1 << power);
             *self = Self { since: Some(now), moved_bytes: 0, paced_bytes };

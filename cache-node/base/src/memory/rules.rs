@@ -7,6 +7,8 @@ use super::sizes::PIECE_BYTES_MIN;
 
 /// The marks are in parts of the capacity.
 const PARTS: u64 = 32;
+/// The large windows of HTTP/2.
+const WINDOW_MARK: u64 = 12;
 /// Extras for transfers of any pace.
 const SPARE_MARK: u64 = 16;
 /// Extras that a transfer has earned by its pace.
@@ -53,6 +55,12 @@ impl MemoryLevel {
     /// Whether a transfer may take a large extra that has a limit of its own.
     pub fn is_half_free(self) -> bool {
         self.held_bytes < self.mark_bytes(SPARE_MARK)
+    }
+
+    /// Whether a sender may be promised a large window, which it can keep for long without using it.
+    /// These never take so much that other transfers slow down.
+    pub fn allows_windows(self) -> bool {
+        self.held_bytes < self.mark_bytes(WINDOW_MARK)
     }
 
     /// Whether a transfer of any pace may hold a whole chunk.

@@ -77,7 +77,7 @@ fn a_burst_into_an_empty_socket_is_no_pace() {
     let start = clock::monotonic();
     let mut pace = TransferPace::default();
     for (ms, kib, paced_kib) in
-        [(0, 200, 0), (1, 200, 0), (50_000, 8, 2), (50_250, 100, 64), (50_251, 1_024, 4_096)]
+        [(0, 200, 0), (1, 200, 0), (50_000, 8, 2), (50_250, 100, 64), (50_251, 1_024, 8_192)]
     {
         pace.record(start + Duration::from_millis(ms), kib * KIB);
         assert_eq!(pace.bytes(), paced_kib * KIB, "after {ms} ms");

@@ -22,7 +22,7 @@ use hyper_util::rt::TokioIo;
 use prometheus::IntGauge;
 use shoal_base::tls::TlsAcceptor;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Notify, OwnedSemaphorePermit};
 use tokio_util::io::ReaderStream;
 use tokio_util::sync::CancellationToken;
 
@@ -31,10 +31,13 @@ use super::transport::head_scanner::{HEAD_BYTES_MAX, HEADERS_MAX};
 use super::transport::http2::Http2Stream;
 use super::transport::http2_server::Http2Server;
 use super::transport::proxy_protocol::{ConnectionSource, read_proxy_header};
+use super::transport::send_queue::SendQueue;
 use super::transport::stream::{ClientStream, ParkedConnection};
 use super::transport::upload::{ClientUpload, discard_rest};
 use super::{Edge, EdgeTls, pipeline};
 use crate::clock;
+use crate::memory::{MemoryShare, MemoryUse, sizes};
+use crate::metrics::OverloadCause;
 use crate::origin::ClientConnectionId;
 use crate::refusals::LoggedRefusals;
 use crate::socket::Socket;
@@ -74,14 +77,16 @@ pub async fn serve(client_listener: impl Into<ClientListener>, edge: Arc<Edge>, 
                 tasks.stop();
                 break;
             }
-            accepted = accept(&listener, &edge.slots) => match accepted {
+            accepted = accept(&listener, &edge) => match accepted {
                 Some(accepted) => accepted,
                 None => continue,
             },
         };
         let tls = tls.as_ref().map(|tls| tls.acceptor());
+        let bytes = sizes::CONNECTION_BYTES + if tls.is_some() { sizes::TLS_BYTES } else { 0 };
+        let share = edge.fetcher.memory_budget().charge(MemoryUse::Connections, bytes);
         // Boxed, because each enclosing future would otherwise reserve space for it twice.
-        let served = Box::pin(Arc::clone(&server).serve(stream, peer, tls));
+        let served = Box::pin(Arc::clone(&server).serve(stream, peer, tls, share));
         connections.spawn("edge-connection", async move {
             served.await;
             drop(slot);
@@ -98,9 +103,10 @@ pub async fn serve(client_listener: impl Into<ClientListener>, edge: Arc<Edge>, 
 
 async fn accept(
     listener: &TcpListener,
-    slots: &Arc<Semaphore>,
+    edge: &Edge,
 ) -> Option<(TcpStream, IpAddr, OwnedSemaphorePermit)> {
-    let slot = Arc::clone(slots).acquire_owned().await.ok()?;
+    let slot = Arc::clone(&edge.slots).acquire_owned().await.ok()?;
+    edge.fetcher.memory_budget().wait_to_accept().await;
     match listener.accept().await {
         Ok((stream, peer)) => Some((stream, peer.ip(), slot)),
         Err(error) => {
@@ -209,7 +215,13 @@ impl ConnectionServer {
     }
 
     /// Serves a client until its connection ends.
-    async fn serve(self: Arc<Self>, mut stream: TcpStream, peer: IpAddr, tls: Option<TlsAcceptor>) {
+    async fn serve(
+        self: Arc<Self>,
+        mut stream: TcpStream,
+        peer: IpAddr,
+        tls: Option<TlsAcceptor>,
+        share: MemoryShare,
+    ) {
         let Edge { config, mark, metrics, .. } = &*self.edge;
         let _open = ConnectionGaugeGuard::new(metrics.connections.clone());
         let limit = Duration::from_millis(config.head_ms);
@@ -217,7 +229,7 @@ impl ConnectionServer {
             let client =
                 tokio::time::timeout(limit, self.identify_client(&mut stream, peer)).await??;
             let socket = tokio::time::timeout(limit, tls_handshake(stream, tls)).await??;
-            ParkedConnection::open(socket, client, limit).await
+            ParkedConnection::open(socket, SendQueue::new(share), client, limit).await
         });
         let opened = tokio::select! {
             opened = opened => opened,
@@ -264,10 +276,11 @@ impl ConnectionServer {
         () = self.stop.cancelled() => return,
         };
         let handle = |request| pipeline::handle(&edge, request, &connection);
+        let refuse = || drop(edge.fetcher.origin().refuse_overloaded(OverloadCause::Memory));
         let ended = match accepted {
             Ok(served) => drive!(self, connection, served, |pinned, _cx| pinned
                 .get_mut()
-                .poll_requests(handle)),
+                .poll_requests(handle, refuse)),
             Err(error) => Err(error),
         };
         if let Err(error) = ended {

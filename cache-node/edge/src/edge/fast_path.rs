@@ -38,6 +38,7 @@ use super::response::causes::count_cause;
 use super::response::respond::SerializedHead;
 use super::transport::head_scanner::HEADERS_MAX;
 use super::transport::proxy_protocol::ConnectionSource;
+use super::transport::send_queue::SendQueue;
 use super::transport::stream::ParkedConnection;
 use super::{Edge, EdgeConfig};
 use crate::clock;
@@ -65,6 +66,7 @@ struct PlainResponse {
 /// A client connection that has not been handed to hyper.
 pub(crate) struct PlainClient {
     socket: Socket,
+    queue: SendQueue,
     client: ConnectionSource,
     /// When the last request ended.
     since: Instant,
@@ -90,12 +92,13 @@ pub(crate) struct PlainClient {
 
 impl PlainClient {
     pub(crate) fn new(parked: ParkedConnection, config: &EdgeConfig) -> Self {
-        let ParkedConnection { socket, client, since, read } = parked;
+        let ParkedConnection { socket, queue, client, since, read } = parked;
         let head_max = Duration::from_millis(config.head_ms);
         let park_after = Duration::from_millis(config.park_ms);
         Self {
             client,
             socket,
+            queue,
             since,
             read,
             lines: None,
@@ -125,6 +128,7 @@ impl PlainClient {
                 let Some(mut response) = self.prepare_response(edge) else {
                     return Some(ParkedConnection {
                         socket: self.socket,
+                        queue: self.queue,
                         client: self.client,
                         // The timeout for a request head does not include the idle time before the
                         // request.
@@ -185,7 +189,7 @@ impl PlainClient {
             return None;
         }
         admission::admit(edge, &settled, &signed).ok()?;
-        let (head, mut body) = hit::serialized_response(edge, &settled)?;
+        let (head, mut body) = hit::serialized_response(edge, &settled, self.queue.paced_bytes())?;
         // This comes last, so that a request that goes to hyper is not charged twice.
         if !edge.limiter.try_request(&settled) {
             return None;
@@ -223,14 +227,17 @@ impl PlainClient {
 
     /// Sends the composed response.
     async fn send(&mut self, body: &[u8]) -> io::Result<()> {
-        let mut waited = false;
+        let mut held = None;
         let sent = poll_fn(|cx| {
             let polled = self.poll_send(cx, body);
-            waited |= polled.is_pending();
+            if polled.is_pending() && held.is_none() {
+                let bytes = (self.out.len() + body.len()) as u64;
+                held = Some(self.queue.budget().charge_extra(bytes, self.queue.paced_bytes()));
+            }
             polled
         });
         sent.await?;
-        if waited {
+        if held.is_some() {
             self.since = clock::monotonic();
         }
         Ok(())
@@ -240,6 +247,7 @@ impl PlainClient {
         while self.sent < self.out.len() + body.len() {
             let head = self.out.get(self.sent..).unwrap_or_default();
             let body = &body[self.sent.saturating_sub(self.out.len())..];
+            self.queue.prepare_write(&mut self.socket, head.len() + body.len());
             let socket = Pin::new(&mut self.socket);
             let polled = if body.is_empty() {
                 socket.poll_write(cx, head)
@@ -248,7 +256,7 @@ impl PlainClient {
             };
             match ready!(self.stall.watch(polled, cx)) {
                 Some(Ok(0)) => return Poll::Ready(Err(ErrorKind::WriteZero.into())),
-                Some(count) => self.sent += count?,
+                Some(count) => self.sent += count.inspect(|it| self.queue.count_written(*it))?,
                 None => return Poll::Ready(Err(ErrorKind::TimedOut.into())),
             }
         }
@@ -288,11 +296,13 @@ impl PlainClient {
     }
 
     /// Waits for the idle timeout, and frees the buffers once the parking time has passed. An idle
-    /// connection ends early if new clients have to wait for one of the `slots`.
+    /// connection ends early if new clients have to wait for one of the `slots`, or for memory.
     fn poll_idle(&mut self, cx: &mut Context<'_>, slots: &Semaphore) -> Poll<()> {
         while self.timer.as_mut().poll(cx).is_ready() {
             let idle = clock::since(self.since);
-            if idle >= self.idle_max || (idle >= self.head_max && slots.available_permits() == 0) {
+            let is_full = slots.available_permits() == 0
+                || !self.queue.budget().level().accepts_connections();
+            if idle >= self.idle_max || (idle >= self.head_max && is_full) {
                 return Poll::Ready(());
             }
             self.is_idle = idle >= self.park_after;
@@ -300,6 +310,7 @@ impl PlainClient {
             if self.is_idle {
                 self.read = BytesMut::new();
                 self.lines = None;
+                self.queue.release_extra(&mut self.socket);
                 self.out = Vec::new();
             }
             self.timer.as_mut().reset((self.since + next.min(self.idle_max)).into());

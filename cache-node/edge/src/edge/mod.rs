@@ -176,7 +176,11 @@ impl Edge {
             chain_id: fetcher.origin().chain_id(),
             leaving: Arc::default(),
             slots: Arc::new(Semaphore::new(config.connections_max)),
-            buffers: BufferPool::new(config.buffer_bytes, metrics.buffered_bytes.clone()),
+            buffers: BufferPool::new(
+                config.buffer_bytes,
+                metrics.buffered_bytes.clone(),
+                fetcher.memory_budget().clone(),
+            ),
             config,
             sites,
             secret,

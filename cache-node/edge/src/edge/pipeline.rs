@@ -28,10 +28,10 @@ use super::request::admission::{self, Refusal};
 use super::request::client_request::ClientRequest;
 use super::request::request_head::RequestHead;
 use super::request::request_trace::RequestTrace;
-use super::request::route;
 use super::request::settled::{
     ArrivedRequest, CacheRequest, RequestParts, SettledRequest, SignedForm,
 };
+use super::request::{request_memory, route};
 use super::response::access_log::PendingAccessEntry;
 use super::response::body::ClientBody;
 use super::response::respond::{self, Reply};
@@ -99,7 +99,7 @@ fn route_and_answer(
         finisher.request_trace.ensure_span(edge, &request, connection.secure);
         return finisher.finish_now(edge, &request, refusal);
     }
-    let cached = match hit::reply(edge, &settled) {
+    let cached = match hit::reply(edge, &settled, connection.paced_bytes()) {
         Ok(reply) => return finisher.finish_now(edge, &request, reply),
         Err(cached) => cached.map(CacheRequest::into_owned),
     };
@@ -279,6 +279,10 @@ async fn answer(
     request: &ClientRequest,
     cached: Option<CacheRequest<'static>>,
 ) -> Reply {
+    let has_body = !incoming.body().is_end_stream();
+    let Some(share) = request_memory::take_share(edge, request, has_body).await else {
+        return Reply::without_memory(edge, request);
+    };
     let upgrade = request.headers.contains_key(UPGRADE);
     // A tunnel counts as a request in flight for as long as it is open.
     let upgrade =
@@ -316,6 +320,7 @@ async fn answer(
     {
         reply.response.headers_mut().insert(LOCATION, location);
     }
+    reply.response.body_mut().count_in(share);
     reply
 }
 

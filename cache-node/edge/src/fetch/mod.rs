@@ -90,6 +90,7 @@ use crate::copies::CopySender;
 use crate::current::Current;
 use crate::directory::Directory;
 use crate::locks::Locks;
+use crate::memory::MemoryBudget;
 use crate::metrics::OriginMetrics;
 use crate::origin::OriginClient;
 use crate::store::Store;
@@ -187,7 +188,8 @@ impl Deref for FetcherState {
 
 impl Fetcher {
     /// Creates a read path whose flights run in `tasks`.
-    pub fn new(parts: FetchParts, tasks: Tasks) -> Self {
+    pub fn new(mut parts: FetchParts, tasks: Tasks) -> Self {
+        parts.origin = parts.origin.with_memory(parts.store.memory_budget().clone());
         let me = parts.directory.node_id();
         let view = parts.directory.watch_view();
         let exchange = Arc::new(ExchangeClient::new(parts.peers.clone(), me, view.clone()));
@@ -252,6 +254,11 @@ impl Fetcher {
     /// Whether this node serves the site's fresh copies without a validation.
     pub(crate) fn trusts_copies(&self, site: &Site) -> bool {
         self.inner.trusts_copies(site)
+    }
+
+    /// The node's budget for the memory of transfers.
+    pub(crate) fn memory_budget(&self) -> &MemoryBudget {
+        self.inner.store.memory_budget()
     }
 
     /// Sends requests straight to origins.

@@ -61,6 +61,7 @@ pub(crate) use login::CallerError;
 pub use login::{IdentityConfig, IdentityHost};
 pub(crate) use message::body::IncomingBody;
 pub use message::body::{BodyError, BodyPiece, BodyStream, RequestBody, Trailers};
+pub(crate) use message::body_memory::is_stream;
 pub(crate) use message::head::append_member;
 pub use message::interim::{Interim, Interims};
 pub(crate) use slow::{SlowOrigins, Slowness, name_origin};
@@ -69,6 +70,7 @@ pub use transport::connect::OriginSetupError;
 pub use upgrade::{Duplex, UpgradeOutcome};
 
 use crate::clock;
+use crate::memory::{MemoryBudget, MemoryShare, MemoryUse, sizes};
 use crate::metrics::{OriginMetrics, OverloadCause};
 use crate::tasks::Tasks;
 use budget::SiteBudgets;
@@ -230,6 +232,7 @@ pub struct OriginClient {
     mark: RawTargetMark,
     metrics: OriginMetrics,
     slots: Arc<RequestSlots>,
+    memory: MemoryBudget,
     budgets: Option<Arc<SiteBudgets>>,
     health: Arc<OriginHealth>,
     logins: Arc<Logins>,
@@ -268,6 +271,7 @@ impl OriginClient {
             tasks,
             metrics,
             slots: Arc::default(),
+            memory: MemoryBudget::default(),
             budgets: None,
             health: Arc::default(),
             logins: Arc::default(),
@@ -282,6 +286,18 @@ impl OriginClient {
     #[must_use]
     pub fn with_chain_id(self, id: ChainId) -> Self {
         Self { chain_id: Some(id), ..self }
+    }
+
+    /// Makes each request take a share of the node's memory.
+    pub(crate) fn with_memory(self, memory: MemoryBudget) -> Self {
+        Self { memory, ..self }
+    }
+
+    /// Waits briefly for the memory of a request and its response.
+    async fn take_memory(&self, site: &Site) -> Result<MemoryShare> {
+        let bytes = sizes::FETCH_BYTES + sizes::FETCH_BODY_BYTES;
+        let share = self.memory.admit(MemoryUse::Fetches, site.name(), bytes).await;
+        share.ok_or_else(|| self.refuse_overloaded(OverloadCause::Memory))
     }
 
     pub(crate) fn chain_id(&self) -> Option<ChainId> {

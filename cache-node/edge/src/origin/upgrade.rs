@@ -60,6 +60,7 @@ impl OriginClient {
         // Tunnels have their own limits, and hold a request slot only during the handshake.
         let slot = self.acquire_slot(site).await?;
         let mut origins = self.health.order(clock::monotonic(), site).into_iter();
+        let share = self.take_memory(site).await?;
         let origin = origins.next().ok_or_else(|| timeout(site))?;
         let destination = Destination { site, origin: &origin };
         let malformed = |reason: &str| destination.malformed(reason.to_owned());
@@ -82,7 +83,7 @@ impl OriginClient {
             let metrics = self.metrics.for_site(site.label());
             let held = BodyResources { metrics, slot, upload: Default::default(), _span: None };
             return Ok(UpgradeOutcome::Declined(
-                checked.map_err(malformed)?.into_response(site, held),
+                checked.map_err(malformed)?.into_response(site, held, share),
             ));
         }
         let named = answered.headers().get(UPGRADE).map(HeaderValue::as_bytes);

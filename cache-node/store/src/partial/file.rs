@@ -20,7 +20,7 @@ use crate::{charge, lock, tasks};
 #[derive(Debug, Default)]
 pub(super) struct FileTurns {
     /// File systems allow one writer per file, and let the others spin.
-    write: Mutex<()>,
+    pub(super) write: Mutex<()>,
     /// Held until the failure of a sync is recorded.
     sync: Mutex<()>,
     pace: Mutex<SyncPace>,
@@ -76,7 +76,7 @@ impl PartialObject {
             || data.len() != self.head.chunk_size as usize
             || lock(&self.state).borrowed.is_some()
             || !self.is_storing()
-            || !self.shared.has_spare_memory()
+            || !self.shared.memory_level().allows_batches()
         {
             return None;
         }
@@ -101,7 +101,7 @@ impl PartialObject {
 
     /// Prepares the first write: notes the file as a leftover in the catalog, and allocates its
     /// space.
-    fn prepare(&self, bytes: u64) -> Result<()> {
+    pub(super) fn prepare(&self, bytes: u64) -> Result<()> {
         let mut file = lock(&self.file);
         match *file {
             FileState::Preallocated => return Ok(()),
@@ -119,7 +119,7 @@ impl PartialObject {
         Ok(())
     }
 
-    fn sync_when_due(self: &Arc<Self>, bytes: u64) {
+    pub(super) fn sync_when_due(self: &Arc<Self>, bytes: u64) {
         let step = lock(&self.turns.pace).on_write(bytes, self.head.length.is_some());
         match step {
             SyncStep::Continue => {}

@@ -18,7 +18,8 @@ use super::PartialObject;
 use crate::error::{Result, StoreError};
 use crate::lock;
 
-/// Most chunks of one object in memory; more than a follower receives in one stream.
+/// Most chunks of one object in memory; more than a follower receives in one stream. Without spare
+/// memory, it is one.
 const HELD_CHUNKS_MAX: usize = 8;
 /// How long to wait for an expected reader, or for other nodes to fetch a chunk.
 const READER_WAIT: Duration = Duration::from_secs(5);
@@ -94,12 +95,10 @@ impl PassThroughWindow {
 
     /// Whether the chunk can be added: there is room, or a reader waits for exactly this chunk. Chunks
     /// with a higher index do not count against the limit, since readers need this one first.
-    fn admits(&mut self, index: u32) -> bool {
+    fn admits(&mut self, index: u32, held_max: usize) -> bool {
         let waited_for = !self.readers.is_empty() && index == self.first_needed();
-        self.held.len() < HELD_CHUNKS_MAX
-            || self.drop_one()
-            || waited_for
-            || self.held.range(..index).count() < HELD_CHUNKS_MAX
+        while self.held.len() >= held_max && self.drop_one() {}
+        waited_for || self.held.range(..index).count() < held_max
     }
 
     /// Drops the first chunk that no reader needs; false if all are needed.
@@ -164,12 +163,12 @@ impl PassThrough {
     }
 
     /// Waits until the chunk can be added; false if the object has no readers left.
-    async fn make_room(&self, index: u32, has_followers: bool) -> bool {
+    async fn make_room(&self, index: u32, has_followers: bool, held_max: usize) -> bool {
         {
             let mut window = lock(&self.window);
             window.has_followers = has_followers && !window.ignores_followers;
         }
-        while !self.wait(|window| window.admits(index)).await {
+        while !self.wait(|window| window.admits(index, held_max)).await {
             // The expected readers and the followers did not arrive in time.
             let mut window = lock(&self.window);
             window.expected = 0;
@@ -206,11 +205,13 @@ impl PartialObject {
             }
         }
         self.lacks(index, data.len())?;
-        if !self.passing.make_room(index, has_followers).await {
+        let held_max = if self.shared.memory_level().has_spare() { HELD_CHUNKS_MAX } else { 1 };
+        if !self.passing.make_room(index, has_followers, held_max).await {
             let reason = "it cannot be stored and has no readers".to_owned();
             return Err(StoreError::NotStored { key: self.head().key, reason });
         }
         let bytes = data.len();
+        let data = self.shared.disk.bodies.buffers.count(data);
         {
             let mut window = lock(&self.passing.window);
             window.dropped.remove(&index);

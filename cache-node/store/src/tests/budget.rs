@@ -114,15 +114,16 @@ async fn objects_without_bytes_are_bounded_in_number() {
 }
 
 #[tokio::test]
-async fn objects_being_filled_are_bounded_in_number() {
+async fn objects_being_filled_are_bounded_by_memory() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), 4 * MIB, 0).await;
     let mut partials = Vec::new();
-    for number in 0..shared::PARTIALS_MAX as u64 {
+    store.memory_budget().set_capacity(100 * partial::PARTIAL_BYTES);
+    for number in 0..100 {
         partials.push(store.begin(head(number, None)).await.unwrap());
     }
     let error = store.begin(head(0, None)).await.unwrap_err();
-    assert!(matches!(error, StoreError::NoRoom { cause: Full::Partials { .. }, .. }), "{error}");
+    assert!(matches!(error, StoreError::NoRoom { cause: Full::Memory, .. }), "{error}");
     partials.pop();
     store.begin(head(0, None)).await.unwrap();
 }

@@ -77,7 +77,7 @@ impl Live {
     pub async fn wait_for_chunk(self: &Arc<Self>, chunk: u32) -> bool {
         let _reading = self.read();
         let _position = self.begin_waiting(chunk);
-        let has_begun = || self.has_chunk(chunk) || self.tail_from(chunk, 0).is_some();
+        let has_begun = || self.has_chunk(chunk) || self.tail_length(chunk) > 0;
         let at_filler = async {
             self.wait_unless_declined(chunk, || self.find_filler_for(chunk).is_some()).await;
             let filler = self.find_filler_for(chunk)?;

@@ -8,11 +8,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::FutureExt;
+use shoal_base::memory::TransferPace;
 use shoal_proto::limits::UNKNOWN_LENGTH_BYTES_MAX;
 
 use super::Live;
-use super::tail::Tail;
+use super::tail::{SPILL_LOST, Tail};
 use super::writer::{ChunkWriter, WriteOutcome};
+use crate::clock;
+use crate::store::{SpillOutcome, SpilledChunk};
+
+const OTHER_VERSION: &str = "the origin has another version of the object now";
 
 /// Writes consecutive bytes into a growing object.
 pub struct BodyWriter {
@@ -22,12 +27,19 @@ pub struct BodyWriter {
     /// A chunk's tail serves the readers until the chunk is stored.
     chunks: ChunkWriter<Tail>,
     position: u64,
+    pace: TransferPace,
 }
 
 impl Live {
     /// Begins to write at `position`, which must be the start of a chunk.
     pub fn open_writer(self: &Arc<Self>, position: u64) -> BodyWriter {
-        BodyWriter { live: Arc::clone(self), tail: None, chunks: ChunkWriter::new(self), position }
+        BodyWriter {
+            live: Arc::clone(self),
+            tail: None,
+            chunks: ChunkWriter::new(self),
+            position,
+            pace: TransferPace::default(),
+        }
     }
 }
 
@@ -51,12 +63,14 @@ impl BodyWriter {
         while let Some(result) = self.chunks.take_result().now_or_never().flatten() {
             self.complete(result).await?;
         }
+        self.pace.record(clock::monotonic(), piece.len() as u64);
         while !piece.is_empty() {
             let index = (self.position / size) as u32;
             let room = (size - self.position % size) as usize;
             let part = piece.split_to(room.min(piece.len()));
             self.position += part.len() as u64;
-            self.tail.get_or_insert_with(|| self.live.open_tail()).push(index, &part);
+            let tail = self.tail.get_or_insert_with(|| self.live.open_tail());
+            tail.receive(index, &part, self.pace.bytes()).await;
             if part.len() == room {
                 self.store_tail(index).await?;
             }
@@ -88,6 +102,10 @@ impl BodyWriter {
 
     async fn store_tail(&mut self, index: u32) -> Result<(), String> {
         let Some(tail) = self.tail.take() else { return Ok(()) };
+        if let Some(spilled) = tail.spilled(index) {
+            self.settle().await?;
+            return Box::pin(store_spilled(&self.live, index, &spilled, tail.bytes(index))).await;
+        }
         let known = self.live.known_hash(index);
         let live = Arc::clone(&self.live);
         let check = move |hash| live.known_hash(index).is_none_or(|known| known == hash);
@@ -109,13 +127,35 @@ impl BodyWriter {
         (index, _tail, outcome): (u32, Tail, WriteOutcome),
     ) -> Result<(), String> {
         match outcome {
-            WriteOutcome::Wrong => {
-                Err("the origin has another version of the object now".to_owned())
-            }
+            WriteOutcome::Wrong => Err(OTHER_VERSION.to_owned()),
             WriteOutcome::Unwritten(data, hash) if !self.live.has_chunk(index) => {
                 self.live.pass_chunk(index, data, hash).await.map_err(|error| error.to_string())
             }
             WriteOutcome::Written | WriteOutcome::Unwritten(..) => Ok(()),
         }
     }
+}
+
+/// Stores a chunk whose start is on disk already.
+async fn store_spilled(
+    live: &Arc<Live>,
+    index: u32,
+    spilled: &Arc<SpilledChunk>,
+    rest: Bytes,
+) -> Result<(), String> {
+    let checked = Arc::clone(live);
+    let check = move |data: &[u8], hash| {
+        checked.known_hash(index).is_none_or(|known| known == hash)
+            && checked.check_pieces(index, data).is_ok()
+    };
+    match spilled.complete_with(rest, check).await {
+        SpillOutcome::Written(is_new) => live.on_chunk(index, is_new),
+        SpillOutcome::Unwritten(..) if live.has_chunk(index) => {}
+        SpillOutcome::Unwritten(data, hash) => {
+            live.pass_chunk(index, data, hash).await.map_err(|error| error.to_string())?;
+        }
+        SpillOutcome::Wrong => return Err(OTHER_VERSION.to_owned()),
+        SpillOutcome::Lost => return Err(SPILL_LOST.to_owned()),
+    }
+    Ok(())
 }

@@ -55,7 +55,8 @@ pub(crate) fn choose_mates(
 impl Swarm {
     /// Returns the next request, if any.
     pub(super) fn next_request(&self, now_ms: u64) -> Option<(NodeId, Vec<u32>)> {
-        let left = self.in_flight_max().checked_sub(self.in_flight).filter(|left| *left > 0)?;
+        let in_flight_max = if self.is_narrow { 1 } else { self.in_flight_max() };
+        let left = in_flight_max.checked_sub(self.in_flight).filter(|left| *left > 0)?;
         let mut missing = self.known.window(self.first_missing);
         missing.remove(&self.here);
         missing.remove(&self.asked);
@@ -110,6 +111,11 @@ impl Swarm {
         }
         let holders = self.peers.values().filter(|it| !it.facts.mate);
         holders.filter(|it| it.facts.zone == self.zone && it.is_prompt()).collect()
+    }
+
+    /// The bytes of the requested chunks, which may all arrive before the disk takes one.
+    pub(crate) fn in_flight_bytes(&self) -> u64 {
+        u64::from(self.in_flight) * u64::from(self.chunk_bytes)
     }
 
     fn in_flight_max(&self) -> u32 {

@@ -164,6 +164,8 @@ pub(crate) struct Swarm {
     slow: BTreeSet<u32>,
     /// The number of requested chunks that have not arrived, counted once per request.
     in_flight: u32,
+    /// Whether the node has memory for only one chunk in flight.
+    pub(crate) is_narrow: bool,
     /// Chunks whose hashes are known.
     known: Chunks,
     /// One entry per known chunk.

@@ -45,7 +45,7 @@ async fn a_follower_receives_each_byte_of_a_slow_response_once() {
         for (index, chunk) in (0..).zip(body.chunks(CHUNK_BYTES)) {
             tail.push(index, &Bytes::copy_from_slice(&chunk[..100]));
             live.watch().wait_for(|_| live.tail_length(index) == 100).await.unwrap();
-            assert_eq!(live.tail_from(index, 0).unwrap(), chunk[..100]);
+            assert_eq!(live.tail_from(index, 0, usize::MAX).unwrap(), chunk[..100]);
             put(&filled, &body, index as usize..index as usize + 1).await;
         }
         filled.finish(body.len() as u64).await.unwrap();
@@ -116,7 +116,7 @@ async fn repeated_pieces_must_agree_and_fit_into_their_chunk() {
     for wrong in [piece(0, 4, "xf"), piece(0, 5, "fghi"), piece(1, 0, "a")] {
         assert!(!live.add_piece(&wrong), "{wrong:?}");
     }
-    assert_eq!(live.tail_from(0, 0).unwrap(), "abcde");
+    assert_eq!(live.tail_from(0, 0, usize::MAX).unwrap(), "abcde");
     assert_eq!(live.join_pieces(0, ChunkHash::from_chunk(b"abcdefgh")), None);
 }
 
@@ -128,7 +128,7 @@ async fn another_version_never_follows_pieces() {
         assert!(live.add_piece(&piece(0, 0, "abc")));
         let tail = live.open_tail();
         other.as_bytes().chunks(2).for_each(|bytes| tail.push(0, &bytes.to_vec().into()));
-        assert_eq!(live.tail_from(0, 3), None, "{other}");
+        assert_eq!(live.tail_from(0, 3, usize::MAX), None, "{other}");
         let hash = ChunkHash::from_chunk(other.as_bytes());
         let ended = match other {
             "" => live.finish(0).await.map(drop),

@@ -5,7 +5,8 @@
 //! once per second and object and then copied; [`crate::edge::fast_path`] gets them already serialised.
 //!
 //! Invariants: nothing waits, and locks are held only to copy a pointer or headers. [`find`] alone
-//! decides which hits take a fast path; anything unusual takes the general one.
+//! decides which hits take a fast path; anything unusual takes the general one. So does a body for
+//! which the budget for memory has no room, since that path can read it in slices.
 
 use std::borrow::Cow;
 use std::sync::{Arc, Weak};
@@ -29,6 +30,7 @@ use crate::edge::request::settled::{CacheRequest, RequestParts};
 use crate::edge::response::filters;
 use crate::edge::response::respond::{self, Reply, SerializedHead};
 use crate::fetch::{FetchedObject, Hit, HitQuery};
+use crate::memory::{MemoryUse, PIECE_BYTES_MIN};
 use crate::metrics::ResponseSource;
 use crate::trace::REQUEST_ID;
 
@@ -40,10 +42,24 @@ pub(crate) const CONDITIONS: [HeaderName; 5] =
 pub(crate) fn reply<'a>(
     edge: &Edge,
     request: &'a RequestParts<'_>,
+    paced_bytes: u64,
 ) -> Result<Reply, Option<CacheRequest<'a>>> {
-    let RequestParts { site, method, headers, .. } = request;
     let now_ms = clock::unix_ms();
     let hit = find(edge, request, now_ms)?;
+    let length = hit.body().len();
+    let budget = edge.fetcher.memory_budget();
+    if !budget.allows_extra(length as u64, paced_bytes) {
+        return Err(None);
+    }
+    let mut reply = build_reply(edge, request, hit, now_ms).ok_or(None)?;
+    if length > PIECE_BYTES_MIN {
+        reply.response.body_mut().count_in(budget.charge(MemoryUse::Requests, 0));
+    }
+    Ok(reply)
+}
+
+fn build_reply(edge: &Edge, request: &RequestParts<'_>, hit: Hit, now_ms: u64) -> Option<Reply> {
+    let RequestParts { site, method, headers, .. } = request;
     let head = hit.manifest().head();
     if wants_all(headers)
         && let Some(cached) = hit.note(|_| CachedHeaders::default())
@@ -57,13 +73,13 @@ pub(crate) fn reply<'a>(
             }
             headers
         });
-        return Ok(respond::whole(Arc::clone(site), method, &hit, headers));
+        return Some(respond::whole(Arc::clone(site), method, &hit, headers));
     }
     if cut_downloads::find_requested_rest(headers, head.length.unwrap_or(0)).is_some() {
-        return Err(None);
+        return None;
     }
     let reply = respond::object(site, method, headers, FetchedObject::from(hit), now_ms);
-    Ok(reply.filtered(Arc::clone(site), request.front()))
+    Some(reply.filtered(Arc::clone(site), request.front()))
 }
 
 fn wants_all(headers: &HeaderMap) -> bool {
@@ -75,6 +91,7 @@ fn wants_all(headers: &HeaderMap) -> bool {
 pub(crate) fn serialized_response(
     edge: &Edge,
     request: &RequestParts<'_>,
+    paced_bytes: u64,
 ) -> Option<(SerializedHead, Bytes)> {
     // `SettledRequest::new` may have turned another header into a range.
     if matches!(&request.headers, Cow::Owned(changed) if !wants_all(changed)) {
@@ -82,6 +99,9 @@ pub(crate) fn serialized_response(
     }
     let now_ms = clock::unix_ms();
     let hit = find(edge, request, now_ms).ok()?;
+    if !edge.fetcher.memory_budget().allows_extra(hit.body().len() as u64, paced_bytes) {
+        return None;
+    }
     let site = &request.site;
     let head = hit.manifest().head();
     let cached = hit.note(|_| CachedHeaders::default())?;

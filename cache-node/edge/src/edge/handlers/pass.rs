@@ -25,6 +25,7 @@ use crate::edge::response::body;
 use crate::edge::response::respond::{self, Reply};
 use crate::edge::transport::upload::ClientUpload;
 use crate::fetch::{BodyError, Fetched, OriginRequest, OriginResponse, RequestBody};
+use crate::memory::{MemoryUse, PIECE_BYTES_MIN};
 use crate::origin::{OriginError, OriginResult};
 
 /// Idle timeout of a gRPC request body. The site's timeouts end a call whose server is idle too.
@@ -82,7 +83,11 @@ async fn send(edge: &Edge, request: &ClientRequest, mut body: Option<RequestBody
     if let Some(upload) = body {
         let buffered =
             edge.buffers.buffer_upload(request.site.buffer, &request.headers, upload).await;
-        body = Some(buffered.map_err(|error| OriginError::Upload { reason: error.to_string() })?);
+        let buffered =
+            buffered.map_err(|error| OriginError::Upload { reason: error.to_string() })?;
+        let budget = edge.fetcher.memory_budget();
+        let share = budget.charge(MemoryUse::Requests, PIECE_BYTES_MIN as u64);
+        body = Some(body::count_upload(buffered, share));
     }
     let interims = if is_unsigned_preflight(request) { None } else { request.interims.clone() };
     let sent = OriginRequest { interims, ..request.for_origin(body) };

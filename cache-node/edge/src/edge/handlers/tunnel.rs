@@ -27,6 +27,7 @@ use crate::edge::request::client_request::ClientRequest;
 use crate::edge::response::respond::{self, Reply};
 use crate::edge::transport::connection::InFlightRequest;
 use crate::fetch::{Duplex, Fetched, UpgradeOutcome};
+use crate::memory::{MemoryUse, sizes};
 use crate::tasks::Tasks;
 
 /// Longest wait for the client's side of the switch.
@@ -127,11 +128,13 @@ pub(crate) async fn open(
     request.connection.next_body.set(None);
     let idle = Duration::from_millis(site.upgrade.idle_ms);
     let leaving = Arc::clone(&edge.leaving);
+    let bytes = sizes::FETCH_BYTES + sizes::EVENTS_BYTES;
+    let share = edge.fetcher.memory_budget().charge_site(MemoryUse::Fetches, site.name(), bytes);
     edge.tunnels.tasks.spawn_until_stopped("tunnel", async move {
         if let Ok(Ok(client)) = tokio::time::timeout(UPGRADE_TIMEOUT, client).await {
             relay(TokioIo::new(client), origin, idle, &leaving).await;
         }
-        drop((permit, in_flight));
+        drop((permit, in_flight, share));
     });
     let mut reply = Reply::switched(headers);
     let headers = reply.response.headers_mut();

@@ -10,14 +10,17 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::{StreamExt, stream};
 use http::HeaderMap;
 use http::header::{CONTENT_LENGTH, TRAILER};
 use http_body::{Body, Frame, SizeHint};
 
 use super::access_log::PendingAccessEntry;
+use crate::clock;
 use crate::edge::transport::connection::InFlightRequest;
 use crate::edge::transport::upload::ClientUpload;
 use crate::fetch::{BodyError, BodyStream, RequestBody, Trailers};
+use crate::memory::{Handover, MemoryShare, PIECE_BYTES_MIN, TransferPace};
 use crate::metrics::BodyByteCounters;
 use crate::origin::IncomingBody;
 use crate::trace::Span;
@@ -28,6 +31,8 @@ pub(crate) struct ClientBody {
     source: ClientBodySource,
     /// Bytes that must still be sent, if known.
     left: Option<u64>,
+    /// Counts the pieces that wait in the connection; `None` for a small body without a share.
+    handover: Option<Handover>,
     /// Counts what is sent.
     pub(crate) sent: Option<BodyByteCounters>,
     /// Whether a failure must reset the connection, because only the end of the connection delimits
@@ -83,6 +88,11 @@ impl ClientBody {
         self
     }
 
+    /// Keeps the request's `share` until the connection has sent the body.
+    pub(crate) fn count_in(&mut self, share: MemoryShare) {
+        self.handover = Some(Handover::new(share));
+    }
+
     fn abort(&mut self, error: BodyError) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         self.source = ClientBodySource::default();
         if let Some(in_flight) = self.in_flight.as_ref()
@@ -109,12 +119,23 @@ impl ClientBody {
             pending.entry.bytes += length;
             pending.entry.whole = self.left == Some(0);
         }
+        let mut paced_bytes = 0;
         if let Some(in_flight) = &mut self.in_flight {
             in_flight.set_blocked(true);
-            if in_flight.connection.is_http2 {
+            paced_bytes = in_flight.connection.paced_bytes();
+            // A tracked piece may outlive its share, so slices are copied instead.
+            let is_slice = || {
+                bytes.len() <= PIECE_BYTES_MIN
+                    && self.handover.as_ref().is_some_and(|it| !it.has_spare())
+            };
+            if in_flight.connection.is_http2 && !is_slice() {
                 in_flight.connection.body_buffers.track(&bytes);
             }
         }
+        let bytes = match &mut self.handover {
+            Some(handover) => handover.hand_over(bytes, paced_bytes),
+            None => bytes,
+        };
         Poll::Ready(Some(Ok(Frame::data(bytes))))
     }
 }
@@ -128,6 +149,9 @@ impl Body for ClientBody {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let this = &mut *self;
+        if let Some(handover) = &mut this.handover {
+            ready!(handover.poll_ready(cx));
+        }
         if let Some(in_flight) = &mut this.in_flight {
             in_flight.set_blocked(false);
         }
@@ -178,9 +202,24 @@ pub(crate) fn upload(
     RequestBody { length, stream: Box::pin(stream), trailers }
 }
 
+/// Counts the pieces of an upload while they wait in the connection to the origin.
+pub(crate) fn count_upload(body: RequestBody, share: MemoryShare) -> RequestBody {
+    let mut pieces = body.stream;
+    let mut handover = Handover::new(share);
+    let mut pace = TransferPace::default();
+    let counted = stream::poll_fn(move |cx| {
+        ready!(handover.poll_ready(cx));
+        pieces.poll_next_unpin(cx).map_ok(|bytes| {
+            pace.record(clock::monotonic(), bytes.len() as u64);
+            handover.hand_over(bytes, pace.bytes())
+        })
+    });
+    RequestBody { stream: Box::pin(counted), ..body }
+}
+
 #[cfg(test)]
 mod tests {
-    use futures::{FutureExt, StreamExt};
+    use futures::FutureExt;
     use http_body_util::BodyExt;
 
     use super::*;

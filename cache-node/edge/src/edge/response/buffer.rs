@@ -5,7 +5,7 @@
 //! since they would compete with the store's budget. Uploads without a declared length stream by
 //! default, since they may be full-duplex.
 //!
-//! Invariants: all buffers of a node share one limit, and no request waits for memory. A body that
+//! Invariants: all buffers of a node share one limit within its budget for memory, and no request waits for memory. A body that
 //! does not fit continues as a stream with back-pressure. A piece of a response is available to the
 //! client as soon as it has arrived. A truncated body never looks complete.
 
@@ -21,13 +21,14 @@ use http::HeaderMap;
 use http::header::{EXPECT, TRAILER};
 use http_body::Body;
 use prometheus::IntGauge;
-use shoal_http::message::hop::HeaderLookup;
 use shoal_http::site::BufferConfig;
 use tokio::sync::mpsc;
 
 use super::respond::Reply;
 use crate::fetch::{BodyError, BodyStream, RequestBody};
+use crate::memory::{MemoryBudget, MemoryShare, MemoryUse};
 use crate::metrics::ResponseSource;
+use crate::origin::is_stream;
 use crate::tasks::Tasks;
 
 /// The overhead charged for each buffered piece, so that many tiny pieces cannot exceed the node's
@@ -37,21 +38,19 @@ const PIECE_OVERHEAD_BYTES: u64 = 128;
 const QUEUE_PIECES_MAX: usize = 65_536;
 /// A response up to this length fits into the buffers of its connections, and needs no task.
 const UNBUFFERED_BYTES_MAX: u64 = 32 * 1024;
-/// Prefixes of the media types of long-lived or full-duplex exchanges.
-const STREAMING_TYPES: [&str; 3] =
-    ["text/event-stream", "application/grpc", "application/connect+"];
 
 /// The memory of all buffers of a node.
 pub(crate) struct BufferPool {
     limit_bytes: u64,
     used_bytes: AtomicU64,
     gauge: IntGauge,
+    budget: MemoryBudget,
 }
 
 /// A piece of a body, which counts against the pool until it is dropped.
 struct BufferedPiece {
     bytes: Bytes,
-    cost_bytes: u64,
+    share: MemoryShare,
     pool: Arc<BufferPool>,
 }
 
@@ -63,8 +62,8 @@ impl BufferedPiece {
 
 impl Drop for BufferedPiece {
     fn drop(&mut self) {
-        self.pool.used_bytes.fetch_sub(self.cost_bytes, Ordering::Relaxed);
-        self.pool.gauge.sub(self.cost_bytes.cast_signed());
+        self.pool.used_bytes.fetch_sub(self.share.bytes(), Ordering::Relaxed);
+        self.pool.gauge.sub(self.share.bytes().cast_signed());
     }
 }
 
@@ -76,21 +75,23 @@ enum ReadAhead {
 }
 
 impl BufferPool {
-    pub(crate) fn new(limit_bytes: u64, gauge: IntGauge) -> Arc<Self> {
-        Arc::new(Self { limit_bytes, used_bytes: AtomicU64::new(0), gauge })
+    pub(crate) fn new(limit_bytes: u64, gauge: IntGauge, budget: MemoryBudget) -> Arc<Self> {
+        Arc::new(Self { limit_bytes, used_bytes: AtomicU64::new(0), gauge, budget })
     }
 
     /// Whether another piece may be read. A piece that has been read must be kept, so each body can
     /// exceed the limit by one piece, which it would also hold without a buffer.
     fn has_room(&self, bytes: u64) -> bool {
         self.used_bytes.load(Ordering::Relaxed).saturating_add(bytes) <= self.limit_bytes
+            && self.budget.level().is_half_free()
     }
 
     fn hold(self: &Arc<Self>, bytes: Bytes) -> BufferedPiece {
         let cost_bytes = bytes.len() as u64 + PIECE_OVERHEAD_BYTES;
         self.used_bytes.fetch_add(cost_bytes, Ordering::Relaxed);
         self.gauge.add(cost_bytes.cast_signed());
-        BufferedPiece { bytes, cost_bytes, pool: Arc::clone(self) }
+        let share = self.budget.charge(MemoryUse::Buffers, cost_bytes);
+        BufferedPiece { bytes, share, pool: Arc::clone(self) }
     }
 
     /// Buffers as much of an upload as the site and the pool allow, and returns the complete body
@@ -200,9 +201,4 @@ fn drain(mut receiver: mpsc::Receiver<ReadAhead>) -> impl Stream<Item = Result<B
             }
         }
     })
-}
-
-/// Whether the message has one of the [`STREAMING_TYPES`].
-fn is_stream(headers: &HeaderMap) -> bool {
-    STREAMING_TYPES.iter().any(|prefix| headers.has_type_prefix(prefix))
 }

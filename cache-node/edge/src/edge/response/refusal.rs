@@ -1,6 +1,8 @@
 //! The responses to requests that were not admitted.
 
-use http::header::{LOCATION, RETRY_AFTER};
+use std::sync::Arc;
+
+use http::header::{CONNECTION, LOCATION, RETRY_AFTER};
 use http::{HeaderValue, StatusCode};
 use hyper::ext::ReasonPhrase;
 use shoal_http::config::client_limits::TokenRate;
@@ -11,6 +13,7 @@ use shoal_http::upstream::denials::describe_denial;
 use super::respond::Reply;
 use crate::edge::Edge;
 use crate::edge::request::admission::Refusal;
+use crate::edge::request::client_request::ClientRequest;
 use crate::metrics::{ClientLimit, EdgeMetrics, OverloadCause};
 use crate::signed_url::SignatureFault;
 
@@ -59,6 +62,15 @@ impl Reply {
     /// Counts and refuses a request for which this node has no capacity, and that has no fallback.
     pub(crate) fn overloaded(edge: &Edge, site: &Site, cause: OverloadCause) -> Self {
         Self::failed(site, &edge.fetcher.origin().refuse_overloaded(cause).into(), "bypass")
+    }
+
+    /// Refuses a request that got no share of memory. Over HTTP/1, that also frees the connection's.
+    pub(crate) fn without_memory(edge: &Edge, request: &ClientRequest) -> Self {
+        let mut reply = Self::overloaded(edge, &request.site, OverloadCause::Memory);
+        if !request.connection.is_http2 {
+            reply.response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        reply.filtered(Arc::clone(&request.site), request.front())
     }
 }
 

@@ -81,7 +81,8 @@ async fn send_to_fast_path(edge: &Edge, request: &str) -> RawResponse {
     client.shutdown().await.unwrap();
     let socket = Socket::Left(listener.accept().await.unwrap().0);
     let source = ConnectionSource { address: Some(address.ip()), ..Default::default() };
-    let opened = ParkedConnection::open(socket, source, Duration::from_secs(30));
+    let opened =
+        ParkedConnection::open(socket, Default::default(), source, Duration::from_secs(30));
     let plain = PlainClient::new(opened.await.unwrap().0, &edge.config);
     let never = CancellationToken::new();
     let mut text = String::new();

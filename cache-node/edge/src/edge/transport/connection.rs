@@ -39,6 +39,8 @@ pub(crate) struct ClientConnection {
     pub(crate) lingering: Mutex<Option<Socket>>,
     /// Notified when the connection is retired or was idle for too long, and should end gracefully.
     pub(crate) close_requested: Notify,
+    /// The client's pace at the last write.
+    pub(crate) paced_bytes: AtomicU64,
     created: Instant,
     begun: AtomicU32,
     ended: AtomicU32,
@@ -68,12 +70,18 @@ impl ClientConnection {
             parked: Mutex::default(),
             lingering: Mutex::default(),
             close_requested: Notify::new(),
+            paced_bytes: AtomicU64::new(0),
             created,
             begun: AtomicU32::new(0),
             ended: AtomicU32::new(0),
             ended_us: AtomicU64::new(0),
             blocked: AtomicU32::new(0),
         })
+    }
+
+    /// The client's pace, which earns its responses larger pieces.
+    pub(crate) fn paced_bytes(&self) -> u64 {
+        self.paced_bytes.load(Ordering::Relaxed)
     }
 
     /// When the last request ended; `None` while one is being answered.

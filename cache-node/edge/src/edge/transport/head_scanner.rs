@@ -99,6 +99,11 @@ impl HeadScanner {
         !self.read.is_empty()
     }
 
+    /// The size of its buffers.
+    pub(crate) fn held_bytes(&self) -> usize {
+        self.read.capacity() + self.ready.capacity()
+    }
+
     /// Whether hyper has received whole requests only, with their bodies, and nothing is buffered.
     pub(crate) fn is_between_requests(&self, next_body: &NextBodyLength) -> bool {
         let has_body = !matches!(next_body.0.load(Ordering::Relaxed), 0 | NextBodyLength::UNKNOWN);

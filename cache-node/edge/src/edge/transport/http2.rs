@@ -7,6 +7,7 @@
 use std::io::{self, ErrorKind, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -19,15 +20,20 @@ use tokio::time::Sleep;
 use super::batch::WriteBatch;
 use super::connection::ClientConnection;
 use super::http2_watchdog::{IdleWatchdog, WatchdogAction};
+use super::send_queue::SendQueue;
 use super::stream::ParkedConnection;
 use crate::clock;
 use crate::edge::EdgeConfig;
 use crate::idle_timer::IdleTimer;
+use crate::memory::{MemoryBudget, MemoryShare, MemoryUse, sizes};
 use crate::socket::Socket;
 use crate::trace::REQUEST_ID;
 
 /// Response headers whose values rarely repeat on a connection.
 static UNIQUE_HEADERS: [HeaderName; 2] = [REQUEST_ID, HeaderName::from_static("cache-status")];
+
+/// How long a connection that writes nothing keeps the long queue of its socket.
+const QUEUE_KEEP: Duration = Duration::from_millis(500);
 
 /// Keeps [`UNIQUE_HEADERS`] out of HPACK's table. There they would evict values that do repeat, and
 /// h2 would compare each new value with all earlier ones, which took a tenth of a hit's CPU time.
@@ -47,6 +53,11 @@ pub(crate) struct Http2Socket {
 
 struct Http2SocketState {
     socket: Socket,
+    queue: SendQueue,
+    /// Counts h2's buffers, and a batch that waits for the client.
+    share: MemoryShare,
+    /// Runs while h2 writes nothing.
+    silence: IdleTimer,
     /// The client's first bytes, which h2 has not received yet.
     read: BytesMut,
     batch: WriteBatch,
@@ -67,6 +78,8 @@ impl Http2SocketState {
         if polled.is_ready() || self.batch.waiting() < before {
             self.stall.reset();
         }
+        let blocked_bytes = if polled.is_pending() { self.batch.waiting() as u64 } else { 0 };
+        self.share.resize(sizes::HTTP2_BYTES + blocked_bytes);
         match polled {
             Poll::Pending => self.stall.poll(cx).map(|()| Err(ErrorKind::TimedOut.into())),
             polled => polled,
@@ -75,12 +88,23 @@ impl Http2SocketState {
 }
 
 impl Http2Socket {
+    pub(crate) fn budget(&self) -> MemoryBudget {
+        self.state.lock().queue.budget().clone()
+    }
+
     /// Sends what h2 has written.
     pub(crate) fn poll_out(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut state = self.state.lock();
-        let Http2SocketState { socket, batch, .. } = &mut *state;
+        let Http2SocketState { socket, batch, queue, silence, .. } = &mut *state;
         let before = batch.waiting();
+        if before > 0 {
+            queue.prepare_write(socket, before);
+        }
         let polled = batch.poll_out(socket, cx);
+        while polled.is_ready() && queue.has_extra() && silence.poll(cx).is_ready() {
+            queue.release_extra(socket);
+            silence.reset();
+        }
         if polled.is_ready() && self.connection.idle_since().is_some() {
             self.connection.body_buffers.clear();
         }
@@ -99,12 +123,23 @@ pub(crate) struct Http2Stream {
 
 impl Http2Stream {
     pub(crate) fn new(opened: ParkedConnection, config: &EdgeConfig) -> Self {
-        let ParkedConnection { socket, client, since, read } = opened;
+        let ParkedConnection { socket, queue, client, since, read } = opened;
         let limit = Duration::from_millis(config.stall_ms);
         let connection = ClientConnection::new(&socket, client, since, true);
         let batch = WriteBatch::default();
         let stall = IdleTimer::new(limit);
-        let state = Mutex::new(Http2SocketState { socket, read, batch, written: 0, stall });
+        let share = queue.budget().charge(MemoryUse::Connections, sizes::HTTP2_BYTES);
+        let silence = IdleTimer::new(QUEUE_KEEP);
+        let state = Mutex::new(Http2SocketState {
+            socket,
+            queue,
+            share,
+            silence,
+            read,
+            batch,
+            written: 0,
+            stall,
+        });
         let watchdog = IdleWatchdog::new(since, limit, Duration::from_millis(config.idle_ms));
         let timer = Box::pin(tokio::time::sleep(watchdog.check_interval()));
         Self { socket: Arc::new(Http2Socket { state, connection }), watchdog, timer, end: None }
@@ -174,12 +209,16 @@ impl AsyncWrite for Http2Stream {
         pieces: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let mut state = self.socket.state.lock();
-        let Http2SocketState { socket, batch, .. } = &mut *state;
+        let Http2SocketState { socket, batch, queue, silence, .. } = &mut *state;
         let before = batch.waiting();
+        silence.reset();
+        queue.prepare_write(socket, before + pieces.iter().map(|piece| piece.len()).sum::<usize>());
+        self.socket.connection.paced_bytes.store(queue.paced_bytes(), Ordering::Relaxed);
         let polled = batch.poll_write(socket, cx, pieces, &self.socket.connection.body_buffers);
         let polled = state.watch(before, polled, cx);
         if let Poll::Ready(Ok(count)) = &polled {
             state.written += *count as u64;
+            state.queue.count_written(*count);
         }
         polled
     }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Wake, Waker};
 
+use crate::memory::{MemoryBudget, MemoryUse, sizes};
 use crate::tasks::Tasks;
 
 /// The executor for one connection.
@@ -18,15 +19,16 @@ pub(crate) struct StreamExecutor(Arc<ExecutorState>);
 
 struct ExecutorState {
     tasks: Tasks,
+    budget: MemoryBudget,
     connection_task: Waker,
     runs_inline: AtomicBool,
 }
 
 impl StreamExecutor {
     /// Creates the executor of the connection that `connection_task` polls.
-    pub(crate) fn new(tasks: Tasks, connection_task: Waker) -> Self {
+    pub(crate) fn new(tasks: Tasks, budget: MemoryBudget, connection_task: Waker) -> Self {
         let runs_inline = AtomicBool::new(false);
-        Self(Arc::new(ExecutorState { tasks, connection_task, runs_inline }))
+        Self(Arc::new(ExecutorState { tasks, budget, connection_task, runs_inline }))
     }
 
     /// Creates the waker with which the connection must be polled.
@@ -55,7 +57,11 @@ impl StreamExecutor {
         // No waker is needed: the spawned task polls the future again immediately.
         let polled = stream.as_mut().poll(&mut Context::from_waker(Waker::noop()));
         if polled.is_pending() {
-            self.0.tasks.spawn("edge-stream", stream);
+            let share = self.0.budget.charge(MemoryUse::Requests, sizes::STREAM_BYTES);
+            self.0.tasks.spawn("edge-stream", async move {
+                stream.await;
+                drop(share);
+            });
         } else {
             drop(stream);
         }
@@ -83,7 +89,8 @@ mod tests {
     #[tokio::test]
     async fn only_streams_that_waited_wake_their_connection() {
         let wakes = Arc::new(WakeCounter::default());
-        let executor = StreamExecutor::new(Tasks::new(), Arc::clone(&wakes).into());
+        let executor =
+            StreamExecutor::new(Tasks::new(), MemoryBudget::default(), Arc::clone(&wakes).into());
         let waker = executor.create_waker();
         executor.run(async move { waker.wake() });
         assert_eq!(wakes.0.load(Ordering::SeqCst), 0);

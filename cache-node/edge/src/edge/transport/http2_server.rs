@@ -2,7 +2,8 @@
 //!
 //! Invariants: a reset by the client drops the work for its request. A body that fails resets its
 //! stream. A stream claims flow-control capacity only while it has bytes to send, so a waiting
-//! response blocks no other.
+//! response blocks no other. A stream for which not even a refusal has memory is reset, which tells its
+//! client that it may be repeated.
 
 use std::convert::Infallible;
 use std::future::{pending, poll_fn};
@@ -17,7 +18,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use h2::server::{Builder, Connection, SendResponse};
 use h2::{Ping, PingPong, Reason, SendStream};
-use http::header::{DATE, EXPECT};
+use http::header::{CONTENT_LENGTH, DATE, EXPECT};
 use http::{Request, Response};
 use http_body::Body;
 use http_body_util::BodyExt;
@@ -28,6 +29,7 @@ use super::http2_executor::StreamExecutor;
 use super::upload::ClientUpload;
 use crate::clock;
 use crate::fetch::{Interim, Interims};
+use crate::memory::{MemoryBudget, MemoryShare, MemoryUse};
 use crate::tasks::Tasks;
 
 /// Longest header list of a request over HTTP/2, in bytes.
@@ -42,6 +44,8 @@ const FAULTY_STREAMS_MAX: usize = 128;
 /// Flow-control windows for uploads over HTTP/2, in bytes.
 const STREAM_WINDOW_BYTES: u32 = 1024 * 1024;
 const CONNECTION_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
+/// The connection's window until it has an upload that needs more; the default of the protocol.
+const FIRST_WINDOW_BYTES: u32 = 65_535;
 /// Bytes buffered towards a client on each HTTP/2 stream.
 const SEND_BUFFER_BYTES: usize = 512 * 1024;
 /// Interval between two pings on an HTTP/2 connection, and longest wait for the answer.
@@ -53,6 +57,9 @@ pub(crate) struct Http2Server {
     socket: Arc<Http2Socket>,
     executor: StreamExecutor,
     tasks: Tasks,
+    budget: MemoryBudget,
+    /// Counts [`CONNECTION_WINDOW_BYTES`], once the client may send that much.
+    window: Option<MemoryShare>,
     waker: Waker,
     /// Ends when a ping is not answered.
     pings: BoxFuture<'static, ()>,
@@ -68,14 +75,31 @@ impl Http2Server {
             .max_pending_accept_reset_streams(PENDING_RESETS_MAX)
             .max_local_error_reset_streams(Some(FAULTY_STREAMS_MAX))
             .initial_window_size(STREAM_WINDOW_BYTES)
-            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+            .initial_connection_window_size(FIRST_WINDOW_BYTES)
             .max_send_buffer_size(SEND_BUFFER_BYTES)
             .handshake(stream);
         let mut connection = handshake.await.map_err(io::Error::other)?;
         let pings = send_pings(connection.ping_pong()).boxed();
-        let executor =
-            StreamExecutor::new(tasks.clone(), poll_fn(|cx| Poll::Ready(cx.waker().clone())).await);
-        Ok(Self { connection, socket, waker: executor.create_waker(), executor, tasks, pings })
+        let budget = socket.budget();
+        let own_task = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
+        let executor = StreamExecutor::new(tasks.clone(), budget.clone(), own_task);
+        let waker = executor.create_waker();
+        Ok(Self { connection, socket, executor, tasks, budget, window: None, waker, pings })
+    }
+
+    /// Widens the connection's window for an upload that may be large, if the budget allows it.
+    fn widen_window(&mut self, request: &Request<h2::RecvStream>) {
+        if self.window.is_some() || request.body().is_end_stream() {
+            return;
+        }
+        let length =
+            request.headers().get(CONTENT_LENGTH).and_then(|it| it.to_str().ok()?.parse().ok());
+        let is_small = length.is_some_and(|length: u32| length <= FIRST_WINDOW_BYTES / 4);
+        if !is_small && self.budget.level().allows_windows() {
+            self.window =
+                Some(self.budget.charge(MemoryUse::Buffers, CONNECTION_WINDOW_BYTES.into()));
+            self.connection.set_target_window_size(CONNECTION_WINDOW_BYTES);
+        }
     }
 
     /// Lets running requests finish, and accepts no further ones.
@@ -83,20 +107,30 @@ impl Http2Server {
         self.connection.graceful_shutdown();
     }
 
-    /// Answers requests with `handle` until the connection ends.
+    /// Answers requests with `handle` until the connection ends. `on_refusal` is called for each
+    /// stream that is refused for lack of memory.
     pub(crate) fn poll_requests<F, B>(
         &mut self,
         handle: impl Fn(Request<ClientUpload>) -> F,
+        on_refusal: impl Fn(),
     ) -> Poll<io::Result<()>>
     where
         F: Future<Output = Result<Response<B>, Infallible>> + Send + 'static,
         B: Body<Data = Bytes, Error: Send> + Send + Unpin + 'static,
     {
-        let cx = &mut Context::from_waker(&self.waker);
+        let waker = self.waker.clone();
+        let cx = &mut Context::from_waker(&waker);
         while let Poll::Ready(accepted) = self.connection.poll_accept(cx) {
-            let Some((request, sender)) = accepted.transpose().map_err(io::Error::other)? else {
+            let Some((request, mut sender)) = accepted.transpose().map_err(io::Error::other)?
+            else {
                 return Poll::Ready(Ok(()));
             };
+            if !self.budget.level().accepts_connections() {
+                sender.send_reset(Reason::REFUSED_STREAM);
+                on_refusal();
+                continue;
+            }
+            self.widen_window(&request);
             let expectation = request.headers().get(EXPECT);
             let expects_continue =
                 expectation.is_some_and(|it| it.as_bytes().eq_ignore_ascii_case(b"100-continue"));

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `connection` | the state that requests share with their connection |
 //! | `proxy_protocol` | reads the client's address from a load balancer's PROXY header |
+//! | `send_queue` | limits the unsent bytes in a socket |
 //! | `stream` | a connection over HTTP/1 |
 //! | `head_scanner` | passes HTTP/1 requests to hyper one head at a time |
 //! | `upload` | a request's body |
@@ -23,5 +24,6 @@ pub(super) mod http2_server;
 pub(super) mod http2_watchdog;
 pub(super) mod interim;
 pub(super) mod proxy_protocol;
+pub(super) mod send_queue;
 pub(super) mod stream;
 pub(super) mod upload;

@@ -24,9 +24,11 @@ use tokio_util::either::Either;
 use super::connection::ClientConnection;
 use super::head_scanner::HeadScanner;
 use super::proxy_protocol::ConnectionSource;
+use super::send_queue::SendQueue;
 use crate::clock;
 use crate::edge::EdgeConfig;
 use crate::idle_timer::IdleTimer;
+use crate::memory::{MemoryShare, MemoryUse, sizes};
 use crate::socket::{Socket, chose_http2, tcp};
 
 /// RFC 9113 section 3.4.
@@ -39,6 +41,7 @@ const BUSY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A connection between two requests, or before the first one.
 pub(crate) struct ParkedConnection {
     pub(crate) socket: Socket,
+    pub(crate) queue: SendQueue,
     pub(crate) client: ConnectionSource,
     /// When the last request ended.
     pub(crate) since: Instant,
@@ -53,6 +56,7 @@ impl ParkedConnection {
     /// When the client does not send enough bytes within `limit`.
     pub(crate) async fn open(
         mut socket: Socket,
+        queue: SendQueue,
         client: ConnectionSource,
         limit: Duration,
     ) -> io::Result<(Self, bool)> {
@@ -60,13 +64,17 @@ impl ParkedConnection {
         let mut read = BytesMut::new();
         let is_http2 = chose_http2(&socket)
             || tokio::time::timeout(limit, begins_http2(&mut socket, &mut read)).await??;
-        Ok((Self { socket, client, since, read }, is_http2))
+        Ok((Self { socket, queue, client, since, read }, is_http2))
     }
 }
 
 pub(crate) struct ClientStream {
     /// Empty once the connection is parked: hyper then reads as if the client had closed it.
     socket: Either<Socket, Empty>,
+    /// `None` once the connection is parked.
+    queue: Option<SendQueue>,
+    /// Counts hyper's buffers, and a head that is still arriving.
+    share: MemoryShare,
     pub(crate) connection: Arc<ClientConnection>,
     head_max: Duration,
     park_after: Duration,
@@ -87,12 +95,14 @@ pub(crate) struct ClientStream {
 impl ClientStream {
     /// Continues a connection with hyper.
     pub(crate) fn new(parked: ParkedConnection, config: &EdgeConfig, mark: &RawTargetMark) -> Self {
-        let ParkedConnection { socket, client, since, read } = parked;
+        let ParkedConnection { socket, queue, client, since, read } = parked;
         let mut heads = HeadScanner::new(mark.clone());
         heads.keep(&read);
         Self {
             connection: ClientConnection::new(&socket, client, since, false),
             socket: Either::Left(socket),
+            share: queue.budget().charge(MemoryUse::Connections, sizes::HTTP1_BYTES),
+            queue: Some(queue),
             head_max: Duration::from_millis(config.head_ms),
             park_after: Duration::from_millis(config.park_ms),
             timer: None,
@@ -158,14 +168,28 @@ impl ClientStream {
                 return Poll::Ready(Err(ErrorKind::TimedOut.into()));
             }
             let socket = std::mem::replace(&mut self.socket, Either::Right(tokio::io::empty()));
-            if let Either::Left(socket) = socket {
+            if let (Either::Left(socket), Some(queue)) = (socket, self.queue.take()) {
                 let client = self.connection.client;
                 *self.connection.parked.lock() =
-                    Some(ParkedConnection { socket, client, since, read: BytesMut::new() });
+                    Some(ParkedConnection { socket, queue, client, since, read: BytesMut::new() });
             }
             return Poll::Ready(Ok(()));
         }
         Poll::Pending
+    }
+
+    /// Counts a long head that is still arriving. Fails if the budget has no room for it.
+    fn count_head(&mut self) -> io::Result<()> {
+        let long_bytes = self.heads.held_bytes().saturating_sub(2 * FIRST_BYTES) as u64;
+        let has_grown = sizes::HTTP1_BYTES + long_bytes > self.share.bytes();
+        self.share.resize(sizes::HTTP1_BYTES + long_bytes);
+        if has_grown
+            && self.connection.idle_since().is_some()
+            && self.share.budget().level().is_exhausted()
+        {
+            return Err(ErrorKind::OutOfMemory.into());
+        }
+        Ok(())
     }
 
     /// Writes pieces, replacing placeholders by their zero-copy parts.
@@ -216,7 +240,10 @@ impl AsyncRead for ClientStream {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         match self.poll_bytes(cx, buf) {
-            Poll::Pending => self.poll_idle(cx),
+            Poll::Pending => {
+                self.count_head()?;
+                self.poll_idle(cx)
+            }
             polled => polled,
         }
     }
@@ -236,7 +263,15 @@ impl AsyncWrite for ClientStream {
         cx: &mut Context<'_>,
         pieces: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let polled = self.poll_write_pieces(cx, pieces);
+        let this = &mut *self;
+        if let (Either::Left(socket), Some(queue)) = (&mut this.socket, &mut this.queue) {
+            queue.prepare_write(socket, pieces.iter().map(|piece| piece.len()).sum());
+            this.connection.paced_bytes.store(queue.paced_bytes(), Ordering::Relaxed);
+        }
+        let polled = this.poll_write_pieces(cx, pieces);
+        if let (Poll::Ready(Ok(count)), Some(queue)) = (&polled, &mut this.queue) {
+            queue.count_written(*count);
+        }
         self.unflushed = true;
         if polled.is_pending() {
             return self.poll_stalled(cx).map(Err);

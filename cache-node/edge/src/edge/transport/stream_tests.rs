@@ -16,7 +16,8 @@ async fn connected(sent: &str) -> (TcpStream, Socket) {
 
 async fn open(socket: Socket, config: &EdgeConfig) -> io::Result<ClientStream> {
     let limit = Duration::from_millis(config.head_ms);
-    let (parked, is_http2) = ParkedConnection::open(socket, Default::default(), limit).await?;
+    let (parked, is_http2) =
+        ParkedConnection::open(socket, SendQueue::default(), Default::default(), limit).await?;
     assert!(!is_http2);
     Ok(ClientStream::new(parked, config, &RawTargetMark::generate(|_| Ok(()))))
 }

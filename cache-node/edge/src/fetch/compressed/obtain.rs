@@ -35,11 +35,14 @@ use crate::fetch::heap::on_heap;
 use crate::fetch::request::types::FetchRequest;
 use crate::fetch::sources::from_peers::{PeerPull, PullState};
 use crate::fetch::sources::to_owner::ObjectPublisher;
+use crate::memory::MemoryUse;
 use crate::store::StoredObject;
 use crate::{clock, tasks};
 
 /// Most copies that a node obtains at a time. Further ones are left to later requests.
 const PENDING_COPIES_MAX: usize = 64;
+/// The memory of an encoder, besides its input and output.
+const ENCODER_BYTES: u64 = 8 * 1024 * 1024;
 /// Most queries of the key's home for one copy.
 const ROUNDS_MAX: u32 = 8;
 /// The pauses between rounds while another node compresses.
@@ -229,6 +232,12 @@ impl FlightJob {
         if !inner.may_compress(original) {
             return Ok(());
         }
+        let budget = inner.store.memory_budget();
+        if !budget.level().has_room() {
+            return Err("the node has no memory to spare".to_owned());
+        }
+        let _held =
+            budget.charge(MemoryUse::Buffers, 2 * original.manifest().length() + ENCODER_BYTES);
         let packed = read_and_compress(original, coding).await?;
         inner.metrics.compressions.inc();
         let length = packed.len() as u64;

@@ -101,17 +101,21 @@ impl Fetcher {
         if !compression::fits_conditions(&request.conditions, &head) {
             return None;
         }
+        let budget = self.inner.store.memory_budget();
         // The fast paths need the original in memory too, and nobody else may read it.
         if copy.tier() == ResponseSource::Memory
             && original.tier() == ResponseSource::Disk
             && original.manifest().chunk_count() == 1
+            && let Some(_promised) = budget.try_extra(original.manifest().length(), 0)
         {
             original.read_chunk(0).await.ok()?;
         }
         let served = found.replaced_by(Arc::clone(&copy), head);
         // The origin cannot replace damaged chunks of a copy. A power failure may damage small ones,
         // so they are read while the client can still get plain bytes.
-        if copy.tier() == ResponseSource::Disk && copy.manifest().length() <= SMALL_OBJECT_BYTES_MAX
+        if copy.tier() == ResponseSource::Disk
+            && copy.manifest().length() <= SMALL_OBJECT_BYTES_MAX
+            && let Some(_promised) = budget.try_extra(copy.manifest().length(), 0)
         {
             on_heap(|| copy.read_all_chunks()).await.ok()?;
         }

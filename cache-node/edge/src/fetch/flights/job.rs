@@ -24,6 +24,7 @@ use crate::fetch::request::classified::ClassifiedResponse;
 use crate::fetch::request::types::{FetchError, FetchRequest, Lookup, StaleReason};
 use crate::fetch::response::found::{FoundObject, LookupResult};
 use crate::membership::Member;
+use crate::memory::{MemoryShare, MemoryUse, sizes};
 use crate::metrics::ResponseSource;
 use crate::origin::OriginError;
 use crate::store::StoredObject;
@@ -118,11 +119,21 @@ pub(crate) struct FlightJob {
     response: Mutex<Option<ClassifiedResponse>>,
     /// The key's validation lock, held from before the origin request until its result is visible.
     pub(crate) validation_lock: Option<OwnedMutexGuard<()>>,
+    /// The memory for the chunks that it receives from other nodes.
+    pub(crate) peer_share: Mutex<Option<MemoryShare>>,
+    _share: MemoryShare,
 }
 
 impl FlightJob {
     pub(crate) fn new(inner: &Arc<FetcherState>, request: FetchRequest, flight: Flight) -> Self {
+        let budget = inner.store.memory_budget();
         Self {
+            _share: budget.charge_site(
+                MemoryUse::Fetches,
+                request.site.name(),
+                sizes::FLIGHT_BYTES,
+            ),
+            peer_share: Mutex::new(None),
             entry: inner.fills.expect(request.key),
             inner: Arc::clone(inner),
             known: AcquireHints { stale: request.avoid, ..AcquireHints::default() },

@@ -11,8 +11,9 @@ use tokio::sync::oneshot;
 use super::ChunkReader;
 use crate::fetch::request::types::{BodyError, BodyPiece, BodyStream};
 use crate::fetch::response::body::slice_to_range;
+use crate::memory::MemoryUse;
 
-/// Chunks fetched ahead of the client.
+/// Chunks fetched ahead of the client, if memory is spare.
 const FETCH_AHEAD_CHUNKS: usize = 4;
 
 /// Fails a body once its holder has recalled the loan.
@@ -24,13 +25,18 @@ pub(super) fn end_at_recall(body: BodyStream, loan: Arc<Loan>) -> BodyStream {
 
 impl ChunkReader {
     pub(super) fn stream_lent(self: Arc<Self>, loan: Arc<Loan>, range: Range<u64>) -> BodyStream {
+        let budget = self.inner.store.memory_budget();
+        let ahead = if budget.level().has_spare() { FETCH_AHEAD_CHUNKS } else { 1 };
+        let bytes = ahead as u64 * u64::from(loan.manifest.head().chunk_size);
+        let extra = budget.charge(MemoryUse::Spare, bytes);
         let pieces = stream::iter(self.list_chunks(&range)).map(move |index| {
+            let _counted = &extra;
             let start = self.chunk_start(index);
             let range = range.clone();
             self.fetch_lent(Arc::clone(&loan), index)
                 .map_ok(move |chunk| slice_to_range(&chunk, start, &range))
         });
-        Box::pin(pieces.buffered(FETCH_AHEAD_CHUNKS))
+        Box::pin(pieces.buffered(ahead))
     }
 
     /// Fetches a chunk in a task, so that a client's pause neither blocks the lane nor counts as a slow

@@ -28,6 +28,7 @@ use crate::directory::ChunkHolder;
 use crate::fetch::request::remaining_range::RemainingRange;
 use crate::fetch::request::types::{BodyError, BodyPiece, BodyStream, FetchError, OriginResponse};
 use crate::fetch::{Fetcher, FetcherState};
+use crate::metrics::OverloadCause;
 use crate::origin::OriginError;
 use crate::store::{StoreError, StoredObject};
 use crate::{clock, trace};
@@ -53,6 +54,8 @@ struct ChunkBatch<'a> {
     data: Option<Bytes>,
     /// Verified chunks that are not stored yet.
     group: Vec<(u32, Bytes)>,
+    /// The size at which they are stored.
+    group_bytes: usize,
     waiting_head: Option<WaitingHead>,
 }
 
@@ -139,6 +142,18 @@ impl ChunkReader {
     async fn fetch_batch(&self, mut batch: ChunkBatch<'_>) -> BodyPiece {
         let object = batch.object;
         let index = batch.first;
+        let chunk_bytes = u64::from(object.manifest().head().chunk_size);
+        let budget = self.inner.store.memory_budget();
+        let group = budget.try_extra(GROUP_BYTES as u64, 0);
+        batch.group_bytes = if group.is_some() { GROUP_BYTES } else { 0 };
+        // The chunk that the reader waits for, and the one that arrives.
+        let Some(_share) = budget.admit_continuation(2 * chunk_bytes).await else {
+            let refusal = self.inner.origin.refuse_overloaded(OverloadCause::Memory);
+            if let Some(head) = batch.waiting_head.take() {
+                drop(head.failure.send(refusal.clone().into()));
+            }
+            return Err(BodyError::new(refusal));
+        };
         let slow = self.inner.fetch_from_holders(&mut batch).await;
         if batch.missing.contains(&index)
             && let Err(error) = self.fetch_from_origin(&mut batch).await
@@ -290,6 +305,7 @@ impl<'a> ChunkBatch<'a> {
             missing,
             data: None,
             group: Vec::new(),
+            group_bytes: GROUP_BYTES,
             waiting_head: None,
         }
     }
@@ -306,7 +322,7 @@ impl<'a> ChunkBatch<'a> {
             self.waiting_head = None;
         }
         self.group.push((index, data.clone()));
-        if self.group.len() * data.len() >= GROUP_BYTES {
+        if self.group.len() * data.len() >= self.group_bytes {
             self.store_group().await;
         }
         true

@@ -33,6 +33,7 @@ use super::request::types::{BodyError, BodyStream, FetchRequest, Lookup, Result}
 use super::response::ahead::stream_from_fill;
 use super::response::fetched::{BodySource, FetchedObject, continue_after_error};
 use super::response::found::{FoundObject, ObjectState};
+use crate::memory::TransferPace;
 use crate::splice::PartQueue;
 use crate::store::StoredObject;
 
@@ -54,6 +55,8 @@ struct ChunkReader {
     /// The object that gained chunks. The tier is notified on drop.
     stored: Mutex<Option<(ObjectKey, ObjectId)>>,
     next_batch_bytes: AtomicU64,
+    /// The client's pace while it reads slices.
+    pace: Mutex<TransferPace>,
 }
 
 impl ChunkReader {
@@ -75,6 +78,7 @@ impl ChunkReader {
             is_damaged: AtomicBool::new(false),
             stored: Mutex::default(),
             next_batch_bytes: AtomicU64::new(missing_chunks::BATCH_BYTES),
+            pace: Mutex::default(),
         })
     }
 

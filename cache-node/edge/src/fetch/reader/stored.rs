@@ -1,4 +1,5 @@
-//! Reads chunks from this node's store, ahead of the client.
+//! Reads chunks from this node's store, ahead of the client. If the budget for memory grants no whole
+//! chunk, it reads slices as the client takes them.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -9,6 +10,7 @@ use futures::FutureExt;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 
 use super::ChunkReader;
+use crate::clock;
 use crate::fetch::heap::on_heap;
 use crate::fetch::request::types::{BodyError, BodyPiece, BodyStream};
 use crate::fetch::response::body::{overlap, slice_to_range};
@@ -81,10 +83,14 @@ impl ChunkReader {
         }
         let data = match read {
             Some(data) => data,
-            None if object.is_memory_short() => {
-                return Ok(self.stream_slices(object, wanted, range));
+            None => {
+                let length = object.manifest().chunk_length(wanted.start);
+                let budget = self.inner.store.memory_budget();
+                let Some(_promised) = budget.try_extra(length.into(), 0) else {
+                    return Ok(self.stream_slices(object, wanted, range));
+                };
+                self.read_stored(&object, wanted).await?
             }
-            None => self.read_stored(&object, wanted).await?,
         };
         Ok(Box::pin(stream::iter([Ok(slice_to_range(&data, start, &range))])))
     }
@@ -96,30 +102,46 @@ impl ChunkReader {
         wanted: Range<u32>,
         range: Range<u64>,
     ) -> BodyStream {
-        let start = self.chunk_start(wanted.start);
-        let first = (self, range, Slices::default());
-        Box::pin(stream::try_unfold(first, move |(reader, mut range, mut slices)| {
-            let wanted = wanted.clone();
-            let object = Arc::clone(&object);
-            async move {
+        let first = (self, object, wanted, range, Slices::default(), 0);
+        Box::pin(stream::try_unfold(
+            first,
+            |(reader, object, wanted, mut range, mut slices, sent)| async move {
+                reader.pace.lock().record(clock::monotonic(), sent);
                 if range.is_empty() {
                     return Ok(None);
                 }
-                let within = (range.start - start) as usize;
-                let data = match object.read_slice(wanted.start, within, &mut slices).await {
-                    Ok(slice) => slice_to_range(&slice, range.start, &range),
-                    // Damaged or missing: the whole chunk is fetched.
-                    Err(_) => {
-                        slice_to_range(&reader.read_stored(&object, wanted).await?, start, &range)
-                    }
-                };
+                let data = reader.read_slice(&object, wanted.clone(), &range, &mut slices).await?;
                 if data.is_empty() {
                     return Err(BodyError::new("a chunk is shorter than its manifest says"));
                 }
-                range.start += data.len() as u64;
-                Ok(Some((data, (reader, range, slices))))
-            }
-        }))
+                let sent = data.len() as u64;
+                range.start += sent;
+                Ok(Some((data, (reader, object, wanted, range, slices, sent))))
+            },
+        ))
+    }
+
+    /// Reads as much from the start of `range` as the client may hold.
+    async fn read_slice(
+        &self,
+        object: &StoredObject,
+        wanted: Range<u32>,
+        range: &Range<u64>,
+        slices: &mut Slices,
+    ) -> BodyPiece {
+        let index = wanted.start;
+        let start = self.chunk_start(index);
+        let paced_bytes = self.pace.lock().bytes();
+        let bytes_max = self.inner.store.memory_budget().level().piece_bytes(paced_bytes);
+        let within = (range.start - start) as usize;
+        if let Ok(slice) = object.read_slice(index, within, bytes_max, slices).await {
+            return Ok(slice_to_range(&slice, range.start, range));
+        }
+        // Damaged or missing: the whole chunk is fetched. If it is stored now, the rest can wait there.
+        let data =
+            slice_to_range(&on_heap(|| self.read_stored(object, wanted)).await?, start, range);
+        let may_wait = data.len() > bytes_max && object.has_chunk(index);
+        Ok(if may_wait { Bytes::copy_from_slice(&data[..bytes_max]) } else { data })
     }
 
     /// Reads the first chunk of `wanted`. The rest of the range is how far the reader may continue.

@@ -9,7 +9,9 @@ use futures::stream;
 use shoal_swarm::{Live, LiveEnd, LiveProgress, ReaderGuard};
 use tokio::sync::watch;
 
+use crate::clock;
 use crate::fetch::request::types::{BodyError, BodyStream};
+use crate::memory::TransferPace;
 use crate::store::{ReadPosition, Slices};
 
 /// Streams the bytes `range` of a growing object as they arrive; all of them for `None`.
@@ -22,7 +24,18 @@ pub(crate) fn stream_growing(live: Arc<Live>, range: Option<Range<u64>>) -> Body
     let reading = live.read();
     let offset = range.start;
     let end = range.end;
-    let reader = GrowingReader { watched, offset, end, position, slices, live, _reading: reading };
+    let pace = TransferPace::default();
+    let reader = GrowingReader {
+        watched,
+        offset,
+        end,
+        position,
+        slices,
+        pace,
+        sent_bytes: 0,
+        live,
+        _reading: reading,
+    };
     Box::pin(stream::try_unfold(reader, |mut reader| async move {
         Ok(reader.next().await?.map(|bytes| (bytes, reader)))
     }))
@@ -36,10 +49,14 @@ struct GrowingReader {
     _reading: ReaderGuard,
     position: ReadPosition,
     slices: Slices,
+    pace: TransferPace,
+    /// The last piece, which counts for the pace once the client wants the next.
+    sent_bytes: u64,
 }
 
 impl GrowingReader {
     async fn next(&mut self) -> Result<Option<Bytes>, BodyError> {
+        self.pace.record(clock::monotonic(), self.sent_bytes);
         loop {
             // Read the end state first, so that the checks below see every chunk written before it.
             let end = self.watched.borrow_and_update().end.clone();
@@ -53,6 +70,7 @@ impl GrowingReader {
             }
             if let Some(bytes) = self.read_available().await? {
                 self.offset += bytes.len() as u64;
+                self.sent_bytes = bytes.len() as u64;
                 return Ok(Some(bytes));
             }
             match end {
@@ -74,15 +92,17 @@ impl GrowingReader {
         let from = (self.offset % size) as usize;
         let wanted = self.offset..self.end;
         self.position.advance(index);
+        let bytes_max = self.live.memory_budget().level().piece_bytes(self.pace.bytes());
         if self.live.has_chunk(index) {
-            let data = self.live.read_slice(index, from, &mut self.slices).await;
+            let data = self.live.read_slice(index, from, bytes_max, &mut self.slices).await;
             let data = data.map_err(BodyError::new)?;
             return Ok(
                 Some(slice_to_range(&data, self.offset, &wanted)).filter(|bytes| !bytes.is_empty())
             );
         }
         self.live.note_read_position(index);
-        Ok(self.live.tail_from(index, from).map(|tail| slice_to_range(&tail, self.offset, &wanted)))
+        let tail = self.live.read_tail(index, from, bytes_max).await;
+        Ok(tail.map(|tail| slice_to_range(&tail, self.offset, &wanted)))
     }
 }
 

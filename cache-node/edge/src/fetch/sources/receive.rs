@@ -12,6 +12,8 @@ use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::flight::FlightOutcome;
 use crate::fetch::flights::job::{FlightJob, FlightPurpose, FlightStep};
 use crate::fetch::request::types::FetchRequest;
+use crate::memory::MemoryUse;
+use crate::metrics::OverloadCause;
 use crate::store::StoreError;
 
 impl FetchRequest {
@@ -29,13 +31,21 @@ impl FetchRequest {
     }
 }
 
-/// Starts a new object in the store. If there is no room, all requests pass through to the
+/// Starts a new object in the store, once a chunk of it has memory. If the disk has no room, all requests pass through to the
 /// origin.
 pub(super) async fn begin_object(
     job: &FlightJob,
     head: ObjectHead,
 ) -> Result<Arc<Live>, FlightStep> {
     let store = &job.inner.store;
+    let chunk_bytes = head.length.unwrap_or(u64::MAX).min(head.chunk_size.into());
+    let admitted =
+        store.memory_budget().admit(MemoryUse::Fetches, job.request.site.name(), chunk_bytes);
+    let Some(share) = admitted.await else {
+        let refusal = job.inner.origin.refuse_overloaded(OverloadCause::Memory);
+        return Err(job.end_with_origin_error(refusal.into()));
+    };
+    *job.peer_share.lock() = Some(share);
     let begun =
         if job.should_borrow(&head) { store.begin_borrowed(head) } else { store.begin(head).await };
     if let FlightPurpose::Copy(copy) = &job.purpose

@@ -28,12 +28,14 @@ use super::verify::WithheldChunk;
 use crate::clock;
 use crate::fetch::flights::job::FlightJob;
 use crate::fetch::request::types::{BodyStream, FetchError, OriginResponse};
+use crate::memory::MemoryShare;
 use crate::origin::{OriginError, PrioritySource};
 
 /// Most connections that the fills of one node and site open for speed.
 const SITE_CONNECTIONS_MAX: usize = 64;
 /// How long they open none after the origin has refused one as too many.
 const OVERLOAD_PAUSE: Duration = Duration::from_secs(300);
+const NO_MEMORY: &str = "the node has no memory for the chunk that waits for verification";
 const WRONG_LENGTH: &str = "the origin's body differs from its announced length";
 
 /// Counts the further connections of this node's fills, by budget: each holds a reference.
@@ -211,7 +213,9 @@ impl SplitFill<'_> {
         let nodes = inner.directory.view().nodes_up().count();
         let spare = inner.split_connections.count_spare(&self.job.request.site, nodes);
         // Without a reader, a client's fill pauses or has no hurry.
-        let spare = if self.job.serves_client() && self.live.readers() == 0 { 0 } else { spare };
+        let is_unread = self.job.serves_client() && self.live.readers() == 0;
+        let has_memory = self.live.memory_budget().level().has_spare();
+        let spare = if is_unread || !has_memory { 0 } else { spare };
         let wanted = self.live.list_read_positions();
         let withheld = self.withheld.borrow().as_ref().map(|chunk| chunk.index);
         let mut plan = self.plan.lock();
@@ -276,7 +280,7 @@ impl SplitFill<'_> {
         let mut writer = self.live.open_writer(segment.offset);
         let received = self.receive_chunks(segment, &mut writer).await;
         writer.settle().await?;
-        if let Some((index, data)) = received? {
+        if let Some((index, data, _share)) = received? {
             self.withhold_chunk(index, &data).await;
             writer.write(data).await?;
         }
@@ -290,12 +294,20 @@ impl SplitFill<'_> {
         &self,
         mut segment: SegmentBody,
         writer: &mut BodyWriter,
-    ) -> Result<Option<(u32, Bytes)>, String> {
+    ) -> Result<Option<(u32, Bytes, MemoryShare)>, String> {
         let mut withheld = None;
         while let Some(index) = self.claim_chunk(segment.id).await {
             let is_withheld = self.withheld.borrow().as_ref().is_some_and(|it| it.index == index);
             let end = self.find_offset(index + 1);
             let mut collected = Vec::new();
+            let mut share = None;
+            if is_withheld {
+                let bytes = end - segment.offset;
+                share = Some(
+                    self.live.memory_budget().admit_continuation(bytes).await.ok_or(NO_MEMORY)?,
+                );
+                collected.reserve_exact(bytes as usize);
+            }
             while segment.offset < end {
                 let piece = self.read_piece(&mut segment, end).await?;
                 if is_withheld {
@@ -306,8 +318,8 @@ impl SplitFill<'_> {
                 let received = self.received_bytes.load(Ordering::Relaxed);
                 self.job.require_reader(self.live, received).await?;
             }
-            if is_withheld {
-                withheld = Some((index, Bytes::from(collected)));
+            if let Some(share) = share {
+                withheld = Some((index, Bytes::from(collected), share));
             }
         }
         // A response that is read to its end leaves its connection to the next request.

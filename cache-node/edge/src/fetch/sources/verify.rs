@@ -141,7 +141,9 @@ impl FetchRequest {
         let mut batch: Vec<Bytes> = Vec::new();
         let mut next = 0;
         while next < count || !batch.is_empty() {
-            let chunks = next..count.min(next + batch_chunks);
+            // A batch waits in memory for its last chunk.
+            let may_batch = live.memory_budget().level().allows_batches();
+            let chunks = next..count.min(next + if may_batch { batch_chunks } else { 1 });
             next = chunks.end;
             let hashing = tasks::blocking("digest", move || {
                 batch.iter().for_each(|chunk| hash.update(chunk));

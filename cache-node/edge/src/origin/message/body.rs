@@ -17,6 +17,7 @@ use http_body_util::combinators::UnsyncBoxBody;
 use parking_lot::Mutex;
 use shoal_http::message::hop;
 
+use super::body_memory::BodyMemory;
 use crate::clock;
 use crate::idle_timer::IdleTimer;
 use crate::metrics::OriginMetrics;
@@ -148,6 +149,7 @@ pub(crate) struct OriginBody {
     /// Bytes that must still arrive, if known.
     pub(crate) left: Option<u64>,
     pub(crate) held: BodyResources,
+    pub(crate) memory: BodyMemory,
 }
 
 /// Resources that a response body holds until it ends.
@@ -174,6 +176,7 @@ impl OriginBody {
             }
         }
         self.held.metrics.count_received_bytes(length);
+        self.memory.count_read(length);
         Ok(piece)
     }
 }
@@ -276,8 +279,10 @@ impl Body for SendBody {
         };
         self.kept = self.kept.take().and_then(|(mut sent, room)| {
             let bytes = piece.as_ref().ok()?;
-            sent.push(bytes.clone());
-            Some((sent, room.checked_sub(bytes.len())?))
+            let room = room.checked_sub(bytes.len())?;
+            // A copy, since the next piece may wait until this one is dropped.
+            sent.push(Bytes::copy_from_slice(bytes));
+            Some((sent, room))
         });
         let frame = piece.and_then(|bytes| {
             if let Some(left) = &mut self.left {

@@ -17,7 +17,9 @@ use shoal_http::rewrite::follow::ContentSource;
 use shoal_http::site::Site;
 
 use super::body::{BodyResources, IncomingBody, OriginBody, ReceivedBody, Trailers};
+use super::body_memory::BodyMemory;
 use crate::clock;
+use crate::memory::MemoryShare;
 use crate::origin::OriginResponse;
 
 /// A response with valid framing.
@@ -92,8 +94,14 @@ impl CheckedResponse {
     }
 
     /// The response as the rest of Shoal sees it.
-    pub(crate) fn into_response(self, site: &Site, mut held: BodyResources) -> OriginResponse {
-        let Parts { status, mut headers, .. } = self.parts;
+    pub(crate) fn into_response(
+        self,
+        site: &Site,
+        mut held: BodyResources,
+        share: MemoryShare,
+    ) -> OriginResponse {
+        let Parts { status, mut headers, mut extensions, .. } = self.parts;
+        let memory = BodyMemory::new(share, &headers, self.expected, extensions.remove());
         let trailers = Trailers::new(headers.remove(TRAILER));
         hop::keep_end_to_end(&mut headers);
         // RFC 9110 section 6.6.1: the recipient adds the time of receipt.
@@ -105,7 +113,7 @@ impl CheckedResponse {
         let silence_max = site.between_bytes_timeout;
         let incoming = IncomingBody::new(self.incoming, "origin", silence_max, trailers.clone());
         held.slot.release_head_permit();
-        let body = Box::pin(OriginBody { incoming, left: self.expected, held });
+        let body = Box::pin(OriginBody { incoming, left: self.expected, held, memory });
         OriginResponse { status, headers, length, body, trailers, source: ContentSource::Requested }
     }
 }

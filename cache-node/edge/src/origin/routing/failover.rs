@@ -31,10 +31,12 @@ impl OriginClient {
         let login = self.login(site, &mut request).await?;
         let permit = self.admit(site, &mut request).await?;
         let slot = self.acquire_slot(site).await?;
+        let share = self.take_memory(site).await?;
         let origins = permit.skip_paused(self.health.order(clock::monotonic(), site));
         let is_idempotent = is_repeatable(&request.method, true);
         let keeps_copy = is_idempotent && origins.len() > 1;
-        let body = request.body.take().map(|body| ReplayableBody::new(body, keeps_copy));
+        let body =
+            request.body.take().map(|body| ReplayableBody::new(body, keeps_copy, &self.memory));
         let mut outcome = Err(timeout(site));
         for origin in &origins {
             let next_body = body.as_ref().map(ReplayableBody::rewind);
@@ -90,7 +92,7 @@ impl OriginClient {
         let (checked, upload, span) = outcome?;
         let metrics = self.metrics.for_site(site.label());
         let held = BodyResources { metrics, slot, upload, _span: span };
-        Ok(permit.attach(checked.into_response(site, held)))
+        Ok(permit.attach(checked.into_response(site, held, share)))
     }
 
     fn record_failure(&self, to: Destination<'_>, error: &OriginError, upload: &UploadProgress) {

@@ -12,6 +12,7 @@ use futures::StreamExt;
 use futures::stream::{self, Fuse};
 use parking_lot::Mutex;
 
+use crate::memory::{MemoryBudget, MemoryShare, MemoryUse};
 use crate::origin::message::body::{BodyError, BodyPiece, BodyStream, RequestBody, Trailers};
 
 /// Most bytes, and most pieces, of a body that are kept for a further attempt.
@@ -31,6 +32,8 @@ struct ReplayState {
     copy: Option<Vec<Bytes>>,
     /// Bytes that may still be added to `copy`.
     room_bytes: usize,
+    /// Counts `copy`.
+    extra: MemoryShare,
     /// Number of the newest reader.
     reader: u32,
     /// Wakes that reader, if it waits for the client.
@@ -39,7 +42,7 @@ struct ReplayState {
 
 impl ReplayableBody {
     /// Without `keeps_copy`, the body can be rewound only while nothing has been read from it.
-    pub(crate) fn new(body: RequestBody, keeps_copy: bool) -> Self {
+    pub(crate) fn new(body: RequestBody, keeps_copy: bool, budget: &MemoryBudget) -> Self {
         let RequestBody { length, stream, trailers } = body;
         let fits = length.is_none_or(|length| length <= COPY_BYTES_MAX as u64);
         let shared = ReplayState {
@@ -47,6 +50,7 @@ impl ReplayableBody {
             trailers,
             copy: Some(Vec::new()),
             room_bytes: if keeps_copy && fits { COPY_BYTES_MAX } else { 0 },
+            extra: budget.charge(MemoryUse::Buffers, 0),
             reader: 0,
             waker: None,
         };
@@ -94,14 +98,21 @@ impl ReplayState {
         };
         match (&piece, &mut self.copy) {
             (Some(Ok(bytes)), Some(copy))
-                if bytes.len() <= self.room_bytes && copy.len() < COPY_PIECES_MAX =>
+                if bytes.len() <= self.room_bytes
+                    && copy.len() < COPY_PIECES_MAX
+                    && self.extra.budget().level().has_room() =>
             {
                 self.room_bytes -= bytes.len();
-                copy.push(bytes.clone());
+                self.extra.resize(self.extra.bytes() + bytes.len() as u64);
+                // A copy, since the next piece may wait until this one is dropped.
+                copy.push(Bytes::copy_from_slice(bytes));
             }
             // Trailers can be read only once, so a body with trailers cannot be replayed.
             (None, _) if !self.trailers.have_arrived() => {}
-            _ => self.copy = None,
+            _ => {
+                self.copy = None;
+                self.extra.resize(0);
+            }
         }
         Poll::Ready(piece)
     }

@@ -19,14 +19,13 @@ use tokio_util::sync::CancellationToken;
 
 use crate::origin::IDLE_MS;
 use crate::origin::message::body::BoxError;
+use crate::origin::message::body_memory::{NARROW_WINDOW_BYTES, StreamWindows, WIDE_WINDOW_BYTES};
 use crate::origin::transport::connect::OriginConnector;
 use crate::origin::transport::tracked::{ConnectionState, TrackedConnection};
 
 /// Streams on one connection; more requests open another one.
 pub(super) const STREAMS_MAX: usize = 32;
-/// The receive window of a stream, in bytes: about the size of an HTTP/1.1 socket's buffer.
-const STREAM_WINDOW_BYTES: u32 = 1024 * 1024;
-const CONNECTION_WINDOW_BYTES: u32 = STREAM_WINDOW_BYTES * STREAMS_MAX as u32;
+const CONNECTION_WINDOW_BYTES: u32 = WIDE_WINDOW_BYTES * STREAMS_MAX as u32;
 /// Longest response header list, in bytes.
 const HEADER_LIST_BYTES_MAX: u32 = 64 * 1024;
 
@@ -38,6 +37,7 @@ pub(super) struct Http2Connection {
     /// Total number of streams started on this connection.
     begun: AtomicU64,
     pub(super) state: Arc<ConnectionState>,
+    pub(super) windows: Arc<StreamWindows>,
     /// Notified to request a ping.
     ping_requested: Notify,
     /// Cancelled when the connection is closed because it was silent.
@@ -66,7 +66,7 @@ pub(super) async fn open(
     let (requests, mut driven) = h2::client::Builder::new()
         .enable_push(false)
         .initial_max_send_streams(0)
-        .initial_window_size(STREAM_WINDOW_BYTES)
+        .initial_window_size(WIDE_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_header_list_size(HEADER_LIST_BYTES_MAX)
         .handshake::<_, Bytes>(io)
@@ -84,6 +84,7 @@ pub(super) async fn open(
         streams: AtomicUsize::new(0),
         begun: AtomicU64::new(0),
         state,
+        windows: Arc::default(),
         ping_requested: Notify::new(),
         silent: CancellationToken::new(),
         retired: AtomicBool::new(false),
@@ -97,6 +98,19 @@ impl OpenedConnection {
     pub(super) async fn drive(self, is_idle: impl Fn(&Arc<Http2Connection>) -> bool + Send) {
         let Self { connection, mut driven } = self;
         let pings = driven.ping_pong();
+        let mut is_narrowed = false;
+        let driven = std::future::poll_fn(|cx| {
+            let windows = &connection.windows;
+            windows.waker.register(cx.waker());
+            if !is_narrowed && windows.are_narrow.load(Ordering::Relaxed) {
+                // It fails while earlier settings are not acknowledged.
+                is_narrowed = driven.set_initial_window_size(NARROW_WINDOW_BYTES).is_ok();
+            }
+            if windows.are_outdated.load(Ordering::Relaxed) {
+                connection.retired.store(true, Ordering::Relaxed);
+            }
+            std::pin::Pin::new(&mut driven).poll(cx)
+        });
         tokio::select! {
             ended = driven => {
                 if let Err(error) = ended {

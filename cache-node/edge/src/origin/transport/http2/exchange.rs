@@ -65,7 +65,8 @@ pub(super) async fn exchange(
         }
     };
     let error = match answered {
-        Some(Ok(response)) => {
+        Some(Ok(mut response)) => {
+            response.extensions_mut().insert(connection.windows.clone());
             return Ok(response.map(|incoming| {
                 Download { incoming, upload, is_data_finished: false, _stream: stream }
                     .boxed_unsync()
