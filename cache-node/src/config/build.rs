@@ -50,7 +50,8 @@ impl SettingsReader<'_> {
         let node = self.node(role);
         let cluster = self.cluster(role);
         let admin = self.admin(tokens);
-        let limit_bytes = machine::memory_bytes()
+        let limit_bytes = node
+            .memory_limit_bytes
             .zip(role)
             .map(|(limit, role)| memory::cache_limit_bytes(limit, role));
         let edge = self.edge(limit_bytes);
@@ -93,7 +94,11 @@ impl SettingsReader<'_> {
             let expected = "an existing directory that this process may read";
             self.report_invalid(SECRETS, &display_path(missing), expected);
         }
+        let limit = self.optional("node.memory_limit", "a size of at least 64MiB", |text| {
+            parse_size(text).filter(|bytes| *bytes >= 64 << 20)
+        });
         NodeConfig {
+            memory_limit_bytes: limit.into_iter().chain(machine::memory_bytes()).min(),
             name: name.unwrap_or_default(),
             role: role.unwrap_or_default(),
             data_dir: data_dir.unwrap_or_default(),

@@ -53,6 +53,8 @@ keys! {
     "node.advertise", "advertise", "SHOAL_ADVERTISE", "HOST", "";
     /// Directory with the secrets that sites may name: credentials for origins, and signing keys
     "node.secrets_dir", "secrets-dir", "SHOAL_SECRETS_DIR", "DIR", "";
+    /// Memory that this member may use, if that is less than the machine's and its cgroup's; at least 64MiB
+    "node.memory_limit", "memory-limit", "SHOAL_MEMORY_LIMIT", "SIZE", "";
     /// The cluster's ID; data of another cluster is refused
     "cluster.id", "cluster-id", "SHOAL_CLUSTER_ID", "ID", "";
     /// Address for connections from other members (gRPC)

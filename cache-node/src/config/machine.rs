@@ -19,7 +19,8 @@ pub(super) fn warnings(config: &Config) -> Vec<String> {
             format_size(free),
         ));
     }
-    warnings.extend(memory_bytes().and_then(|limit| memory::check_fit(config, limit)));
+    warnings
+        .extend(config.node.memory_limit_bytes.and_then(|limit| memory::check_fit(config, limit)));
     warnings
 }
 

@@ -85,6 +85,8 @@ pub struct NodeConfig {
     pub advertise: String,
     /// The directory of the secrets that sites may refer to; without it, sites cannot use secrets.
     pub secrets_dir: Option<PathBuf>,
+    /// The memory that it may use: the least of its setting, its cgroup's limit and the machine's.
+    pub memory_limit_bytes: Option<u64>,
 }
 
 /// The cluster.

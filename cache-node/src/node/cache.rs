@@ -20,7 +20,7 @@ use super::{NodeError, RunningMember, certificates, disk, miss_curve, mode, read
 use crate::calls::may_stop::MayStopCall;
 use crate::calls::members::MemberCalls;
 use crate::calls::tier::{TierAccess, TierCalls};
-use crate::config::{AccessLogConfig, CacheConfig, machine, memory};
+use crate::config::{AccessLogConfig, CacheConfig, memory};
 use crate::content::ContentCalls;
 use crate::copies::handoff::HandoffRunner;
 use crate::directory::{Directory, DirectoryConfig, FollowedTier, NodeHooks, SecretFingerprint};
@@ -87,7 +87,7 @@ pub(super) async fn run(
     let groups = TaskGroups::default();
     let (node, service) = CacheNode::build(running, cache, &groups).await?;
     let store = node.counters.store.clone();
-    let memory = BudgetKeeper::new(store, cache, running.config.node.role, &running.metrics)?;
+    let memory = BudgetKeeper::new(store, cache, &running.config.node, &running.metrics)?;
     groups.session.spawn_until_stopped("memory-budget", memory.run());
     let lent = service.lent_objects();
     let prefetches = Arc::<PrefetchJobs>::default();
@@ -388,7 +388,7 @@ async fn open_store(running: &RunningMember, cache: &CacheConfig) -> Result<Arc<
         nodes_on_disk: config.budget_bytes.is_none().then_some(config.disk_nodes),
         derives_objects: config.objects_max.is_none(),
         machine_memory_bytes: memory::cache_limit_bytes(
-            machine::memory_bytes().unwrap_or(u64::MAX),
+            running.config.node.memory_limit_bytes.unwrap_or(u64::MAX),
             running.config.node.role,
         ),
         keep_free_percent: config.keep_free_percent,

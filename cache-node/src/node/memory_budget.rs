@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use shoal_base::memory::{MemoryUse, sizes};
 
-use crate::config::{CacheConfig, machine, memory};
-use crate::membership::ConfiguredRole;
+use crate::config::{CacheConfig, NodeConfig, machine, memory};
 use crate::metrics::{MemoryMetrics, Metrics};
 use crate::store::Store;
 
@@ -33,16 +32,16 @@ impl BudgetKeeper {
     pub(super) fn new(
         store: Arc<Store>,
         cache: &CacheConfig,
-        role: ConfiguredRole,
+        node: &NodeConfig,
         metrics: &Metrics,
     ) -> Result<Self, super::NodeError> {
-        let limit_bytes = machine::memory_bytes().unwrap_or(u64::MAX);
+        let limit_bytes = node.memory_limit_bytes.unwrap_or(u64::MAX);
         let keeper = Self {
             store,
             metrics: MemoryMetrics::new(metrics)?,
             usage: machine::UsageFiles::find(),
             limit_bytes,
-            cache_limit_bytes: memory::cache_limit_bytes(limit_bytes, role),
+            cache_limit_bytes: memory::cache_limit_bytes(limit_bytes, node.role),
             cache_bytes: cache.store.memory_bytes,
         };
         keeper.update_capacity();

@@ -54,6 +54,7 @@ mod listing;
 mod logins;
 mod many_purges;
 mod membership;
+mod memory_budget;
 mod mirrors;
 mod mixed_versions;
 mod model_hub;

@@ -3,6 +3,7 @@
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use serde_json::{Value, json};
+use shoal_base::memory::sizes as shares;
 
 use super::{names, volumes};
 use crate::crd::options;
@@ -27,28 +28,32 @@ const CATALOG_BYTES: u64 = 100 * MIB;
 const STORE_BYTES_MIN: u64 = 16 * MIB;
 /// A member's memory use at startup, without bodies.
 const START_BYTES: u64 = 256 * MIB;
-/// Memory per object. This and the following figures come from "Sizes" in `docs/operations.md`.
-const OBJECT_BYTES: u64 = 128;
 /// By default, a node has room for one object per this many bytes of its store, and for at least
 /// [`OBJECTS_MIN`].
 const MEAN_OBJECT_BYTES: u64 = 8 << 10;
 const OBJECTS_MIN: u64 = 1 << 20;
 /// If the default exceeds [`OBJECTS_MIN`], objects may use at most a third of a node's memory.
 const OBJECTS_MEMORY_DIVISOR: u64 = 3;
-/// The memory for a response to a slow client, and the default connection limit.
+/// The budget for transfers has this much for each connection's slow response. The count is the
+/// default limit.
 const CONNECTION_BYTES: u64 = 64 << 10;
 const CONNECTIONS: u64 = 8_192;
+/// It also has room for a fetch on one in this many connections.
+const CONNECTIONS_PER_FETCH: u64 = 4;
+const FETCH_BYTES: u64 = shares::FLIGHT_BYTES + shares::FETCH_BYTES + shares::FETCH_BODY_BYTES;
+/// The least budget, which lets fast transfers read ahead.
+const TRANSFER_BYTES_MIN: u64 = 256 * MIB;
+/// Limits are multiples of this.
+const LIMIT_STEP_BYTES: u64 = 32 * MIB;
 /// The default of `edge.buffer_memory`.
 const BUFFER_BYTES: u64 = 64 * MIB;
-/// RocksDB, transfers, and the process itself.
-const FIXED_BYTES: u64 = 384 * MIB;
 
 /// The memory that a member needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemoryNeed {
     /// At startup.
     pub start_bytes: u64,
-    /// At the peak that the member's limits allow.
+    /// Its limit. A node derives its budget for transfers from it.
     pub peak_bytes: u64,
 }
 
@@ -66,16 +71,20 @@ impl MemoryNeed {
         let configured = |variable: &str| option(variable)?.parse::<u64>().ok();
         let by_size = store_budget(&pool.spec.storage.size) / MEAN_OBJECT_BYTES;
         let stated_objects = configured("SHOAL_STORE_OBJECTS");
-        let objects = stated_objects.unwrap_or(by_size.max(OBJECTS_MIN)) * OBJECT_BYTES;
+        let objects = stated_objects.unwrap_or(by_size.max(OBJECTS_MIN));
         let connections = configured("SHOAL_CONNECTIONS_MAX").unwrap_or(CONNECTIONS);
-        let slow = bodies.max(64 * MIB) + connections * CONNECTION_BYTES;
+        let transfers = connections * (CONNECTION_BYTES + FETCH_BYTES / CONNECTIONS_PER_FETCH);
         // Members' configuration uses `64MiB` where Kubernetes uses `64Mi`.
         let buffers = option("SHOAL_BUFFER_MEMORY")
             .map_or(BUFFER_BYTES, |size| parse_bytes(size.trim_end_matches('B')));
-        let mut peak_bytes = (bodies + slow + objects + FIXED_BYTES).saturating_add(buffers);
+        let budget_bytes = transfers.max(TRANSFER_BYTES_MIN).saturating_add(buffers);
+        let limit_bytes =
+            shares::limit_for_budget(budget_bytes, shares::fixed_bytes(bodies, objects));
+        let mut peak_bytes =
+            limit_bytes.div_ceil(LIMIT_STEP_BYTES).saturating_mul(LIMIT_STEP_BYTES);
         if stated_objects.is_none() {
             // With less memory, the node would store fewer objects.
-            peak_bytes = peak_bytes.max(objects * OBJECTS_MEMORY_DIVISOR);
+            peak_bytes = peak_bytes.max(objects * shares::OBJECT_BYTES * OBJECTS_MEMORY_DIVISOR);
         }
         Self { start_bytes: bodies + START_BYTES, peak_bytes }
     }

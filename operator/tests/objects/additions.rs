@@ -118,13 +118,15 @@ fn memory_limit_grows_with_the_nodes_own_limits() {
         spec.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
         sizes::MemoryNeed::for_node(&cluster(json!({})), &pool(spec)).peak_bytes >> 20
     };
-    // Bodies twice, the objects of 18 GiB, 8,192 slow clients, 384 MiB, and the buffers.
-    assert_eq!(limit_mib(json!({})), 256 + 256 + 288 + 512 + 384 + 64);
-    assert_eq!(limit_mib(json!({ "memory": "1Gi" })), 1_024 + 1_024 + 288 + 512 + 384 + 64);
+    // Bodies, the objects of 18 GiB, the process, the transfers of 8,192 connections, and the buffers.
+    let with_headroom = |mib: u64| (mib * 16).div_ceil(15).next_multiple_of(32);
+    assert_eq!(limit_mib(json!({})), with_headroom(256 + 288 + 64 + 960 + 64));
+    assert_eq!(limit_mib(json!({ "memory": "1Gi" })), with_headroom(1_024 + 288 + 64 + 960 + 64));
     let few = json!({ "config": { "store.objects": 16_384, "edge.connections_max": 1_024 } });
-    assert_eq!(limit_mib(few), 256 + 256 + 2 + 64 + 384 + 64);
+    assert_eq!(limit_mib(few), with_headroom(256 + 2 + 64 + 256 + 64));
     for (size, mib) in [("1GiB", 1_024), ("2048KiB", 2), ("0B", 0)] {
-        assert_eq!(limit_mib(json!({ "config": { "edge.buffer_memory": size } })), 1_696 + mib);
+        let limit = limit_mib(json!({ "config": { "edge.buffer_memory": size } }));
+        assert_eq!(limit, with_headroom(1_568 + mib));
     }
     // A node stores no more objects than fit into a third of its limit.
     let large = limit_mib(json!({ "storage": { "size": "1Ti" } }));

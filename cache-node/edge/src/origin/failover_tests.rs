@@ -101,7 +101,8 @@ async fn round_robin_shares_requests_among_the_origins_that_are_up() {
 
 #[tokio::test]
 async fn a_body_is_replayed_completely_or_not_at_all() {
-    let body = ReplayableBody::new(upload(None, &["a", "b"]).unwrap(), true);
+    let body =
+        ReplayableBody::new(upload(None, &["a", "b"]).unwrap(), true, &MemoryBudget::default());
     let mut first = body.rewind().unwrap().stream;
     assert_eq!(first.next().await.unwrap().unwrap(), "a");
     let second: Vec<_> = body.rewind().unwrap().stream.map(Result::unwrap).collect().await;
@@ -111,7 +112,7 @@ async fn a_body_is_replayed_completely_or_not_at_all() {
     let pieces = stream::repeat(Ok(Bytes::from(vec![0; 600_000]))).take(3);
     let large =
         RequestBody { length: None, stream: Box::pin(pieces), trailers: Trailers::default() };
-    let body = ReplayableBody::new(large, true);
+    let body = ReplayableBody::new(large, true, &MemoryBudget::default());
     let mut reader = body.rewind().unwrap().stream;
     assert_eq!(reader.by_ref().take(2).count().await, 2);
     assert!(body.rewind().is_none());

@@ -389,3 +389,25 @@ async fn http_1_1_required_causes_fallback_to_http1() {
     assert!(rig.send("GET", "", None).await.is_err());
     assert_eq!(rig.connections(), 2);
 }
+
+#[tokio::test]
+async fn wide_windows_are_counted_and_narrow_when_memory_is_short() {
+    const LENGTH: usize = 3 * 1024 * 1024;
+    let rig = Http2Rig::answering(100, |_, response| {
+        respond(response, vec![b'x'; LENGTH]);
+        async {}.boxed()
+    })
+    .await;
+    let budget = &rig.client.memory;
+    budget.set_capacity(32 << 20);
+    let mut stalled = Vec::new();
+    for _ in 0..30 {
+        stalled.push(rig.send("GET", "", None).await);
+    }
+    let window_bytes = budget.held_bytes(crate::memory::MemoryUse::Buffers);
+    assert!((8 << 20..16 << 20).contains(&window_bytes), "{window_bytes}");
+    for sent in stalled {
+        assert_eq!(collect(sent).await.unwrap().len(), LENGTH);
+    }
+    assert_eq!(budget.level().held_bytes, 0);
+}

@@ -1,0 +1,194 @@
+//! Stalled transfers of every kind stay within the budget for memory. The test compares the budget with
+//! what the kernel reports for the process and its sockets, so it fails if a kind of transfer bypasses it.
+
+use std::fs;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::time::Duration;
+
+use serde_json::json;
+use shoal_base::memory::sizes::REQUEST_BYTES;
+
+use crate::common::{Cluster, ClusterSetup, Origin, until, wide_turn};
+
+const MIB: u64 = 1 << 20;
+/// Each could hold megabytes.
+const CLIENTS: usize = 40;
+/// The memory cache, and what threads and the allocator keep.
+const OTHER_BYTES: u64 = 24 * MIB;
+const DEADLINE: Duration = Duration::from_secs(60);
+const STORED: &str = "/o/24000000/stored";
+const HOT: &str = "/o/250000/hot";
+const PASSED: &str = "/o/24000000/passed?cc=no-store";
+
+/// A node with a budget of 24 MiB.
+struct SmallNode {
+    cluster: Cluster,
+    origin: Origin,
+    _folder: tempfile::TempDir,
+}
+
+impl SmallNode {
+    fn start() -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let origin = Origin::start(&[]);
+        let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, 1);
+        let setup =
+            setup.flags(&["--store-memory", "2MiB"]).variable("SHOAL_MEMORY_LIMIT", "96MiB");
+        Self { cluster: setup.start(), origin, _folder: folder }
+    }
+
+    fn address(&self) -> &str {
+        self.cluster.edge_url(0).strip_prefix("http://").unwrap()
+    }
+
+    fn read_metric(&self, name: &str) -> u64 {
+        self.cluster.metric("node-0", name) as u64
+    }
+
+    fn send(&self, bytes: &[u8]) -> TcpStream {
+        let mut stream = TcpStream::connect(self.address()).unwrap();
+        stream.set_read_timeout(Some(DEADLINE)).unwrap();
+        stream.write_all(bytes).unwrap();
+        stream
+    }
+
+    fn request(&self, method: &str, target: &str, lines: &str) -> TcpStream {
+        self.send(
+            format!("{method} {target} HTTP/1.1\r\nHost: {}\r\n{lines}\r\n", self.address())
+                .as_bytes(),
+        )
+    }
+
+    /// The unsent bytes in the node's sockets to its clients.
+    fn count_unsent_bytes(&self) -> u64 {
+        let port: u16 = self.address().rsplit(':').next().unwrap().parse().unwrap();
+        let table = fs::read_to_string("/proc/net/tcp").unwrap();
+        let rows = table.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
+        let own = rows.filter(|row| row[1].ends_with(&format!(":{port:04X}")) && row[3] == "01");
+        own.map(|row| u64::from_str_radix(&row[4][..8], 16).unwrap()).sum()
+    }
+
+    fn measure_used_bytes(&self) -> u64 {
+        let status =
+            fs::read_to_string(format!("/proc/{}/status", self.cluster.pid("node-0"))).unwrap();
+        let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
+        line.trim().trim_end_matches(" kB").parse::<u64>().unwrap() * 1024
+            + self.count_unsent_bytes()
+    }
+
+    /// Waits until the node has stopped sending, for longer than its gauges take to follow.
+    fn wait_until_stalled(&self) {
+        let mut before = None;
+        until("the transfers stall", DEADLINE, || {
+            std::thread::sleep(Duration::from_millis(300));
+            let sent = self.read_metric("shoal_edge_response_bytes_total");
+            (before.replace(sent) == Some(sent)).then_some(())
+        });
+    }
+
+    /// Checks the transfers that `open` starts, and that `target` is served correctly meanwhile.
+    fn check_kind(&self, kind: &str, target: &str, open: impl FnOnce() -> Vec<TcpStream>) {
+        let before = self.measure_used_bytes();
+        let clients = open();
+        until(&format!("{kind} are counted"), DEADLINE, || {
+            (self.read_metric("shoal_memory_held_bytes") >= CLIENTS as u64 * REQUEST_BYTES)
+                .then_some(())
+        });
+        self.wait_until_stalled();
+        let grown = self.measure_used_bytes().saturating_sub(before);
+        let held = self.read_metric("shoal_memory_held_bytes");
+        println!("{kind}: {} KiB counted, {} KiB used", held >> 10, grown >> 10);
+        assert!(held <= 24 * MIB, "{kind} hold {held} bytes of the budget");
+        assert!(grown <= held + OTHER_BYTES, "{kind} use {grown} bytes, but count as {held}");
+        assert!(
+            self.cluster.edge(0).get(target).unwrap().body == self.origin.body(target),
+            "{kind}"
+        );
+        assert_eq!(self.read_metric("shoal_overload_refusals_total"), 0, "{kind} were refused");
+        drop(clients);
+        until(&format!("{kind} return their memory"), DEADLINE, || {
+            (self.read_metric("shoal_memory_held_bytes") < CLIENTS as u64 * REQUEST_BYTES)
+                .then_some(())
+        });
+    }
+
+    /// Requests `target` on many streams of one HTTP/2 connection, whose windows are wide open.
+    fn open_streams(&self, target: &str) -> Vec<TcpStream> {
+        let frame = |kind: u8, flags: u8, stream: u32, data: &[u8]| {
+            [&(data.len() as u32).to_be_bytes()[1..], &[kind, flags], &stream.to_be_bytes(), data]
+                .concat()
+        };
+        let literal = |name: u8, text: &str| [&[name, text.len() as u8], text.as_bytes()].concat();
+        let head = [vec![0x82, 0x86], literal(4, target), literal(1, self.address())].concat();
+        let mut bytes = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
+        bytes.extend(frame(4, 0, 0, &[0, 4, 0x40, 0, 0, 0]));
+        bytes.extend(frame(8, 0, 0, &[0x40, 0, 0, 0]));
+        bytes.extend((0..CLIENTS as u32).flat_map(|number| frame(1, 5, 2 * number + 1, &head)));
+        vec![self.send(&bytes)]
+    }
+
+    /// Starts an upload that the origin echoes, and sends until the node takes no more.
+    fn upload(&self) -> TcpStream {
+        let mut stream = self.request("POST", "/echo", "Content-Length: 99000000\r\n");
+        stream.set_write_timeout(Some(Duration::from_millis(20))).unwrap();
+        let piece = vec![0; MIB as usize];
+        let _ = (0..16).try_for_each(|_| stream.write_all(&piece));
+        stream
+    }
+}
+
+#[test]
+fn no_kind_of_transfer_bypasses_the_budget() {
+    let _turn = wide_turn();
+    let node = SmallNode::start();
+    for target in [STORED, HOT, HOT] {
+        node.cluster.edge(0).get(target).unwrap();
+    }
+    let each = |open: &dyn Fn(usize) -> TcpStream| (0..CLIENTS).map(open).collect();
+    let range = |client| format!("Range: bytes={}-\r\n", client * 400_000);
+    node.check_kind("stored objects", STORED, || {
+        each(&|it| node.request("GET", STORED, &range(it)))
+    });
+    let pipelined = format!("GET {HOT} HTTP/1.1\r\nHost: {}\r\n\r\n", node.address()).repeat(30);
+    node.check_kind("memory hits", HOT, || each(&|_| node.send(pipelined.as_bytes())));
+    node.check_kind("streams of HTTP/2", HOT, || node.open_streams(STORED));
+    let slow = |client| format!("/o/2000000/slow-{client}?stall-at=500000&stall-ms=60000");
+    node.check_kind("slow fills", "/o/900000/new?no-length=1", || {
+        each(&|it| node.request("GET", &slow(it), ""))
+    });
+}
+
+#[test]
+fn no_uncached_transfer_bypasses_the_budget() {
+    let _turn = wide_turn();
+    let node = SmallNode::start();
+    let each = |open: &dyn Fn(usize) -> TcpStream| (0..CLIENTS).map(open).collect();
+    node.check_kind("uncached responses", HOT, || each(&|_| node.request("GET", PASSED, "")));
+    node.check_kind("uncached streams", HOT, || node.open_streams(PASSED));
+    node.check_kind("uploads", HOT, || each(&|_| node.upload()));
+}
+
+#[test]
+fn a_site_that_fills_the_budget_is_refused_and_other_sites_are_served() {
+    let _turn = wide_turn();
+    let node = SmallNode::start();
+    let other = node.cluster.add_site_with(node.origin.url(), json!({}));
+    let mut stalled = Vec::new();
+    let refusal = (0..400).find_map(|_| {
+        let mut client = node.request("GET", PASSED, "");
+        let mut start = [0; 2_000];
+        let count = client.read(&mut start).unwrap();
+        stalled.push(client);
+        let text = String::from_utf8_lossy(&start[..count]).into_owned();
+        (!text.starts_with("HTTP/1.1 200")).then_some(text)
+    });
+    let refusal = refusal.expect("400 uncached responses do not fit into the budget");
+    assert!(refusal.starts_with("HTTP/1.1 503") && refusal.contains("retry-after: "), "{refusal}");
+    assert!(stalled.len() > CLIENTS, "only {} were served", stalled.len());
+    assert!(other.edge(0).get(HOT).unwrap().body == node.origin.body(HOT));
+    drop(stalled);
+    until("the site is served again", DEADLINE, || {
+        (node.cluster.edge(0).get(HOT).unwrap().head.status == 200).then_some(())
+    });
+}
