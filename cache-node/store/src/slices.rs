@@ -62,7 +62,8 @@ impl Slices {
         }
         let body = Arc::clone(body);
         let load = move || {
-            let chunk = body.read(index, offset, length, hash).ok()?;
+            // In the memory cache, it would evict chunks that other slow clients still hold.
+            let chunk = body.read_uncached(offset, length, hash).ok()?;
             let mut blocks = BlockChecksums::default();
             if offset > 0 || has_own_file(length.into()) {
                 blocks.add_blocks(&chunk);

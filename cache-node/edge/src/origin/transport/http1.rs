@@ -134,6 +134,7 @@ impl OriginClient {
             pools.http1.handshakes.lock().insert(sender, client.clone());
         }
         let facts = inspect_connection(&captured);
+        facts.memory.get_or_init(|| self.memory.clone());
         facts.answered.fetch_or(answered.is_ok(), Ordering::Relaxed);
         if let (Some(proxy), Ok(response)) = (proxy, &answered) {
             proxy::check_response(proxy, response.status(), response.headers())

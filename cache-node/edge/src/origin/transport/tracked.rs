@@ -13,8 +13,8 @@
 use std::io::{self, ErrorKind, IoSlice};
 use std::ops::Range;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
@@ -25,9 +25,11 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::framing::FramingScanner;
 use super::read_rate::ReadRate;
+use super::receive_queue::{READ_BYTES_MAX, ReceiveQueue};
 use super::targets::TargetDecoder;
 use crate::clock;
 use crate::idle_timer::IdleTimer;
+use crate::memory::MemoryBudget;
 use crate::socket::{Socket, chose_http2, tcp};
 
 /// Upper bound on the round-trip estimate. A slower handshake reflects local delays rather than the
@@ -35,9 +37,6 @@ use crate::socket::{Socket, chose_http2, tcp};
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(250);
 /// Allowance for the local delays that a measured handshake may include.
 const NOISE: Duration = Duration::from_millis(2);
-/// Maximum bytes per read. Data read ahead of a slow client is held in several buffers, and with
-/// hundreds of slow clients that is most of a node's memory. Fast responses are exempt.
-const READ_BYTES_MAX: usize = 32 * 1024;
 /// How long a reset may take beyond a round trip.
 const RESET_WAIT: Duration = Duration::from_millis(10);
 
@@ -56,6 +55,8 @@ pub(crate) struct ConnectionState {
     pub(crate) answered: AtomicBool,
     /// Whether a malformed header line about the length of a body has arrived.
     pub(crate) bad_framing: AtomicBool,
+    /// The node's budget, from the first response over HTTP/1.1 on.
+    pub(crate) memory: OnceLock<MemoryBudget>,
     /// Number of reads that returned bytes. If it is unchanged, nothing has arrived.
     reads: AtomicU64,
     /// When the first byte was written since something was last read; `None` since a read.
@@ -130,6 +131,7 @@ pub(crate) struct TrackedConnection {
     /// Runs at the end of the stream, while a reset may follow.
     reset_wait: IdleTimer,
     rate: ReadRate,
+    queue: ReceiveQueue,
     /// An error that followed the bytes of the last read.
     late_error: Option<io::Error>,
 }
@@ -155,7 +157,18 @@ impl TrackedConnection {
             targets: TargetDecoder::new(mark),
             reset_wait: IdleTimer::new(wait),
             rate: ReadRate::default(),
+            queue: ReceiveQueue::default(),
             late_error: None,
+        }
+    }
+
+    /// How many bytes the next read of a response that is not fast may take.
+    fn prepare_read(&mut self) -> usize {
+        match self.state.memory.get() {
+            Some(budget) if !self.rate.is_fast => {
+                self.queue.prepare_read(tcp(&self.socket), budget.level())
+            }
+            _ => READ_BYTES_MAX,
         }
     }
 
@@ -206,15 +219,16 @@ impl AsyncRead for TrackedConnection {
     ) -> Poll<io::Result<()>> {
         let room = buf.remaining();
         let filled = buf.filled().len();
+        let bytes_max = self.prepare_read();
         // Limiting a read needs a zeroed buffer, also for each poll that finds no data.
         let read = if let Some(error) = self.late_error.take() {
             Err(error)
         } else if self.rate.is_fast {
             ready!(self.poll_read_all(cx, buf))
-        } else if room <= READ_BYTES_MAX {
+        } else if room <= bytes_max {
             ready!(Pin::new(&mut self.socket).poll_read(cx, buf))
         } else {
-            let mut part = ReadBuf::new(buf.initialize_unfilled_to(READ_BYTES_MAX));
+            let mut part = ReadBuf::new(buf.initialize_unfilled_to(bytes_max));
             let read = ready!(Pin::new(&mut self.socket).poll_read(cx, &mut part));
             let count = part.filled().len();
             buf.advance(count);
