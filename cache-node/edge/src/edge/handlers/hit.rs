@@ -9,6 +9,7 @@
 //! which the budget for memory has no room, since that path can read it in slices.
 
 use std::borrow::Cow;
+use std::cell::Cell;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
@@ -45,7 +46,7 @@ pub(crate) fn reply<'a>(
     paced_bytes: u64,
 ) -> Result<Reply, Option<CacheRequest<'a>>> {
     let now_ms = clock::unix_ms();
-    let hit = find(edge, request, now_ms)?;
+    let hit = find(edge, request, now_ms, &|| true)?;
     let length = hit.body().len();
     let budget = edge.fetcher.memory_budget();
     if !budget.allows_extra(length as u64, paced_bytes) {
@@ -98,7 +99,7 @@ pub(crate) fn serialized_response(
         return None;
     }
     let now_ms = clock::unix_ms();
-    let hit = find(edge, request, now_ms).ok()?;
+    let hit = find(edge, request, now_ms, &|| true).ok()?;
     if !edge.fetcher.memory_budget().allows_extra(hit.body().len() as u64, paced_bytes) {
         return None;
     }
@@ -112,6 +113,16 @@ pub(crate) fn serialized_response(
     Some((text, hit.body().clone()))
 }
 
+/// Whether the request would take a fast path now. Reads no file.
+pub(crate) fn is_ready(edge: &Edge, request: &RequestParts<'_>) -> bool {
+    let has_file = Cell::new(false);
+    let may_read_file = || {
+        has_file.set(true);
+        false
+    };
+    find(edge, request, clock::unix_ms(), &may_read_file).is_ok() || has_file.get()
+}
+
 /// Finds the response if it qualifies for a fast path: it needs no authorisation, the read path
 /// would serve it immediately, and it is identical for all clients. Otherwise returns the computed
 /// cache request, if any.
@@ -119,6 +130,7 @@ fn find<'a>(
     edge: &Edge,
     request: &'a RequestParts<'_>,
     now_ms: u64,
+    may_read_file: &dyn Fn() -> bool,
 ) -> Result<Hit, Option<CacheRequest<'a>>> {
     let site = &request.site;
     let method = &request.method;
@@ -146,6 +158,7 @@ fn find<'a>(
             && wants_all(headers)
             && is_plain(head)
             && compression::choose_coding(site, headers, headers, head).is_none()
+            && may_read_file()
     };
     let query = HitQuery {
         site,
