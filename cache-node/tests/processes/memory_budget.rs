@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde_json::json;
 use shoal_base::memory::sizes::REQUEST_BYTES;
 
-use crate::common::{Cluster, ClusterSetup, Origin, until, wide_turn};
+use crate::common::{Cluster, ClusterSetup, Origin, Process, until, wide_turn};
 
 const MIB: u64 = 1 << 20;
 /// Each could hold megabytes.
@@ -23,6 +23,7 @@ const PASSED: &str = "/o/24000000/passed?cc=no-store";
 
 /// A node with a budget of 24 MiB.
 struct SmallNode {
+    process: Process,
     cluster: Cluster,
     origin: Origin,
     _folder: tempfile::TempDir,
@@ -33,9 +34,9 @@ impl SmallNode {
         let folder = tempfile::tempdir().unwrap();
         let origin = Origin::start(&[]);
         let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, 1);
-        let setup =
-            setup.flags(&["--store-memory", "2MiB"]).variable("SHOAL_MEMORY_LIMIT", "96MiB");
-        Self { cluster: setup.start(), origin, _folder: folder }
+        let cluster = setup.flags(&["--store-memory", "2MiB"]).start();
+        let process = cluster.restart_with("node-0", "node", "memory_limit = \"96MiB\"");
+        Self { process, cluster, origin, _folder: folder }
     }
 
     fn address(&self) -> &str {
@@ -70,8 +71,7 @@ impl SmallNode {
     }
 
     fn measure_used_bytes(&self) -> u64 {
-        let status =
-            fs::read_to_string(format!("/proc/{}/status", self.cluster.pid("node-0"))).unwrap();
+        let status = fs::read_to_string(format!("/proc/{}/status", self.process.pid())).unwrap();
         let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
         line.trim().trim_end_matches(" kB").parse::<u64>().unwrap() * 1024
             + self.count_unsent_bytes()
