@@ -75,6 +75,17 @@ impl<W> WaitingLane<W> {
         Some(request)
     }
 
+    pub(super) fn is_refusing(&self) -> bool {
+        self.periods_behind >= REFUSING_PERIODS
+    }
+
+    /// Makes a lane that is behind refuse at once, because its site's backlog is known to be no burst.
+    pub(super) fn end_patience(&mut self) {
+        if self.periods_behind > 0 {
+            self.periods_behind = REFUSING_PERIODS;
+        }
+    }
+
     /// Judges the lane if that is due, and moves the requests that have waited too long to `ended`.
     pub(super) fn expire(
         &mut self,
@@ -89,7 +100,7 @@ impl<W> WaitingLane<W> {
         }
         let limit = match self.kind {
             WorkKind::Hit => STANDING_WAIT_MAX,
-            _ if self.periods_behind >= REFUSING_PERIODS => REFUSING_WAIT_MAX,
+            _ if self.is_refusing() => REFUSING_WAIT_MAX,
             _ => WAIT_MAX,
         };
         while let Some((_, request)) = self.waiting.pop_front_if(|(since, _)| *since + limit <= now)
@@ -102,7 +113,7 @@ impl<W> WaitingLane<W> {
         if self.kind == WorkKind::Hit {
             return false;
         }
-        if self.periods_behind >= REFUSING_PERIODS {
+        if self.is_refusing() {
             return self.waiting.len() > RECOVERED_REQUESTS_MAX;
         }
         let is_growing = self.arrived > self.admitted + self.admitted / 8;

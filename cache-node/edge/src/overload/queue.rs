@@ -15,10 +15,13 @@ const ROUND_TIME_MAX: Duration = Duration::from_millis(250);
 /// Interval at which all lanes are searched for requests that have waited too long.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(20);
 
+/// For this long after a site was refused, a new backlog of that site is not taken for a burst.
+const RELAPSE_PERIOD: Duration = Duration::from_secs(10);
+
 /// The hash of a site's name, and a kind of work.
 type LaneKey = (u64, WorkKind);
 
-/// The requests that one turn admits, which take about the same CPU time for each kind.
+/// The requests that one turn admits, roughly by the inverse of their CPU time.
 fn count_per_turn(kind: WorkKind) -> usize {
     match kind {
         WorkKind::Hit => 16,
@@ -32,6 +35,8 @@ pub(super) struct AdmissionQueue<W> {
     lanes: HashMap<LaneKey, WaitingLane<W>>,
     /// The keys of all lanes, in the order of their next turns.
     order: VecDeque<LaneKey>,
+    /// The sites that were refused recently, with the rest of their [`RELAPSE_PERIOD`].
+    refused_sites: HashMap<u64, Duration>,
     now: Duration,
     expired_at: Duration,
     /// Hits that may still pass before the next round, if none of their site is waiting.
@@ -45,6 +50,7 @@ impl<W> AdmissionQueue<W> {
         Self {
             lanes: HashMap::new(),
             order: VecDeque::new(),
+            refused_sites: HashMap::new(),
             now: Duration::ZERO,
             expired_at: Duration::ZERO,
             spare_hits: 0,
@@ -82,13 +88,27 @@ impl<W> AdmissionQueue<W> {
                 self.order.push_back(key);
             }
         }
+        self.refused_sites.retain(|_, left| {
+            *left = left.saturating_sub(passed);
+            !left.is_zero()
+        });
         if self.now >= self.expired_at + EXPIRY_INTERVAL {
-            self.expired_at = self.now;
-            for lane in self.lanes.values_mut() {
-                lane.expire(self.now, self.has_left, &mut ended);
-            }
+            self.expire_requests(&mut ended);
         }
         ended
+    }
+
+    fn expire_requests(&mut self, ended: &mut Vec<(W, TurnOutcome)>) {
+        self.expired_at = self.now;
+        for ((site, _), lane) in &mut self.lanes {
+            if self.refused_sites.contains_key(site) {
+                lane.end_patience();
+            }
+            lane.expire(self.now, self.has_left, ended);
+            if lane.is_refusing() {
+                self.refused_sites.insert(*site, RELAPSE_PERIOD);
+            }
+        }
     }
 
     pub(super) fn count_waiting(&self) -> usize {

@@ -84,6 +84,19 @@ fn a_burst_waits_and_is_served() {
 }
 
 #[test]
+fn a_flood_that_returns_soon_is_not_taken_for_a_burst() {
+    for (pause_s, is_refused) in [(3, true), (15, false)] {
+        let mut node = SimulatedNode::new();
+        node.flood(FLOODED, 4, 10);
+        node.flood(FLOODED, 0, pause_s);
+        node.ended.clear();
+        node.flood(FLOODED, 4, 3);
+        let refused = node.list_waits(FLOODED, TurnOutcome::Refused);
+        assert_eq!(!refused.is_empty(), is_refused, "after {pause_s} s");
+    }
+}
+
+#[test]
 fn clients_that_wait_for_their_responses_are_not_refused_on_a_machine_that_stalls() {
     for (clients, stall_s) in [(100, 60), (150, 0)] {
         let mut node = SimulatedNode::new();
