@@ -58,14 +58,16 @@ impl Pacer {
             let threads = runtime.num_workers();
             let earned = (round.cpu_time.as_micros() / CPU_PER_TURN.as_micros()) as usize;
             let turns = earned.clamp(TURNS_MIN * threads, TURNS_MAX * threads);
-            let (ended, waits, count) = {
+            let (ended, next, count) = {
                 let mut queue = self.gate.queue.lock();
                 let Some(queue) = queue.as_mut() else { return };
-                (queue.run_round(passed, turns), queue.list_longest_waits(), queue.count_waiting())
+                let ended = queue.run_round(passed, turns);
+                let waits = queue.list_longest_waits();
+                let next = self.pacing.observe(passed, round.delay, waits, queue.has_slow_work());
+                (ended, next, queue.count_waiting())
             };
             is_admitting = count > 0 || !ended.is_empty();
             self.waiting.set(count as i64);
-            let next = self.pacing.observe(passed, round.delay, waits);
             // Every request reads this cache line.
             if std::mem::replace(&mut paced, next) != next {
                 self.gate.paced.store(next.0, Ordering::Relaxed);
@@ -128,13 +130,13 @@ mod tests {
         let tasks = Tasks::new();
         let gate = OverloadGate::start(&tasks, IntGauge::new("waiting", "requests").unwrap());
         let script = async {
-            while !gate.note_arrival().contains(WorkKind::Hit) {
+            while !gate.note_arrival().contains(WorkKind::Fetch) {
                 tokio::task::yield_now().await;
                 std::thread::sleep(Duration::from_millis(100));
             }
             let outcomes = join_all((0..500).map(|_| gate.join_queue("a", WorkKind::Fetch))).await;
             assert!(outcomes.iter().all(|it| *it == TurnOutcome::Admitted));
-            while gate.note_arrival().contains(WorkKind::Hit) {
+            while gate.note_arrival().contains(WorkKind::Stored) {
                 tokio::time::sleep(PROBE_INTERVAL).await;
             }
         };

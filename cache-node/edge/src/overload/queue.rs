@@ -18,6 +18,9 @@ const EXPIRY_INTERVAL: Duration = Duration::from_millis(20);
 /// For this long after a site was refused, a new backlog of that site is not taken for a burst.
 const RELAPSE_PERIOD: Duration = Duration::from_secs(10);
 
+/// How long a request other than a hit is assumed to run.
+const SLOW_WORK_PERIOD: Duration = Duration::from_secs(1);
+
 /// The hash of a site's name, and a kind of work.
 type LaneKey = (u64, WorkKind);
 
@@ -37,6 +40,8 @@ pub(super) struct AdmissionQueue<W> {
     order: VecDeque<LaneKey>,
     /// The sites that were refused recently, with the rest of their [`RELAPSE_PERIOD`].
     refused_sites: HashMap<u64, Duration>,
+    /// The rest of the [`SLOW_WORK_PERIOD`] of the latest such request.
+    slow_work_left: Duration,
     now: Duration,
     expired_at: Duration,
     /// Hits that may still pass before the next round, if none of their site is waiting.
@@ -51,6 +56,7 @@ impl<W> AdmissionQueue<W> {
             lanes: HashMap::new(),
             order: VecDeque::new(),
             refused_sites: HashMap::new(),
+            slow_work_left: Duration::ZERO,
             now: Duration::ZERO,
             expired_at: Duration::ZERO,
             spare_hits: 0,
@@ -76,10 +82,14 @@ impl<W> AdmissionQueue<W> {
     pub(super) fn run_round(&mut self, passed: Duration, turns: usize) -> Vec<(W, TurnOutcome)> {
         self.now += passed.min(ROUND_TIME_MAX);
         self.spare_hits = turns * count_per_turn(WorkKind::Hit);
+        self.slow_work_left = self.slow_work_left.saturating_sub(passed);
         let mut ended = Vec::new();
         for _ in 0..turns {
             let Some(key @ (_, kind)) = self.order.pop_front() else { break };
             let Some(lane) = self.lanes.get_mut(&key) else { continue };
+            if kind != WorkKind::Hit {
+                self.slow_work_left = SLOW_WORK_PERIOD;
+            }
             let admitted = std::iter::from_fn(|| lane.admit_next(self.has_left));
             ended.extend(admitted.take(count_per_turn(kind)).map(|it| (it, TurnOutcome::Admitted)));
             if lane.count_waiting() == 0 {
@@ -113,6 +123,11 @@ impl<W> AdmissionQueue<W> {
 
     pub(super) fn count_waiting(&self) -> usize {
         self.lanes.values().map(WaitingLane::count_waiting).sum()
+    }
+
+    /// Whether a request other than a hit has had a turn recently.
+    pub(super) fn has_slow_work(&self) -> bool {
+        !self.slow_work_left.is_zero()
     }
 
     /// The longest wait for each kind of work.
