@@ -13,6 +13,7 @@
 //! | [`usage`] | records the names that sites serve, if they opt in |
 //! | `overload` | makes requests take turns when the node lacks CPU time |
 //! | `splice` | zero-copy sending of bodies |
+//! | `receive_queue` | limits what waits in a socket for its reader while memory is short |
 //! | `locks` | per-key locks |
 //! | `idle_timer`, `socket` | an idle timeout; TCP connections with or without TLS |
 
@@ -29,6 +30,7 @@ pub mod usage;
 mod idle_timer;
 mod locks;
 mod overload;
+mod receive_queue;
 mod socket;
 mod splice;
 

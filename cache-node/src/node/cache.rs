@@ -82,7 +82,7 @@ pub(super) async fn run(
     let (node, service) = CacheNode::build(running, cache, &groups).await?;
     let store = node.counters.store.clone();
     let memory = BudgetKeeper::new(store, cache, &running.config.node, &running.metrics)?;
-    groups.session.spawn_until_stopped("memory-budget", memory.run());
+    groups.session.for_control().spawn_until_stopped("memory-budget", memory.run());
     let lent = service.lent_objects();
     let prefetches = Arc::<PrefetchJobs>::default();
     node.enable_admin(running, cache, prefetches.clone(), &groups);

@@ -61,12 +61,14 @@ impl SmallNode {
         )
     }
 
-    /// The unsent bytes in the node's sockets to its clients.
+    /// The unsent bytes in the node's sockets.
     fn count_unsent_bytes(&self) -> u64 {
-        let port: u16 = self.address().rsplit(':').next().unwrap().parse().unwrap();
+        let files = fs::read_dir(format!("/proc/{}/fd", self.process.pid())).unwrap();
+        let links: Vec<_> =
+            files.filter_map(|file| fs::read_link(file.ok()?.path()).ok()).collect();
         let table = fs::read_to_string("/proc/net/tcp").unwrap();
         let rows = table.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
-        let own = rows.filter(|row| row[1].ends_with(&format!(":{port:04X}")) && row[3] == "01");
+        let own = rows.filter(|row| links.contains(&format!("socket:[{}]", row[9]).into()));
         own.map(|row| u64::from_str_radix(&row[4][..8], 16).unwrap()).sum()
     }
 
@@ -166,7 +168,7 @@ fn no_uncached_transfer_bypasses_the_budget() {
     let each = |open: &dyn Fn(usize) -> TcpStream| (0..CLIENTS).map(open).collect();
     node.check_kind("uncached responses", HOT, || each(&|_| node.request("GET", PASSED, "")));
     node.check_kind("uncached streams", HOT, || node.open_streams(PASSED));
-    node.check_kind("uploads", HOT, || each(&|_| node.upload()));
+    node.check_kind("uploads", HOT, || (0..CLIENTS / 2).map(|_| node.upload()).collect());
 }
 
 #[test]

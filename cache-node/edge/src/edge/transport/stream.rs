@@ -29,6 +29,7 @@ use crate::clock;
 use crate::edge::EdgeConfig;
 use crate::idle_timer::IdleTimer;
 use crate::memory::{MemoryShare, MemoryUse, sizes};
+use crate::receive_queue::ReceiveQueue;
 use crate::socket::{Socket, chose_http2, tcp};
 
 /// RFC 9113 section 3.4.
@@ -75,6 +76,7 @@ pub(crate) struct ClientStream {
     queue: Option<SendQueue>,
     /// Counts hyper's buffers, and a head that is still arriving.
     share: MemoryShare,
+    uploads: ReceiveQueue,
     pub(crate) connection: Arc<ClientConnection>,
     head_max: Duration,
     park_after: Duration,
@@ -103,6 +105,7 @@ impl ClientStream {
             socket: Either::Left(socket),
             share: queue.budget().charge(MemoryUse::Connections, sizes::HTTP1_BYTES),
             queue: Some(queue),
+            uploads: ReceiveQueue::default(),
             head_max: Duration::from_millis(config.head_ms),
             park_after: Duration::from_millis(config.park_ms),
             timer: None,
@@ -125,6 +128,11 @@ impl ClientStream {
                 // The rest of a head that arrives in pieces.
                 ready!(self.heads.poll_fill(&mut self.socket, cx))?;
                 continue;
+            }
+            if let Either::Left(socket) = &self.socket
+                && !self.heads.is_between_requests(next_body)
+            {
+                self.uploads.prepare_read(tcp(socket), self.share.budget().level());
             }
             let before = buf.filled().len();
             ready!(Pin::new(&mut self.socket).poll_read(cx, buf))?;

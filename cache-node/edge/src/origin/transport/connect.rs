@@ -43,6 +43,9 @@ const ADDRESSES_MAX: usize = 8;
 /// Delay between connection attempts unless one fails sooner, in milliseconds (RFC 8305 section 8).
 const ATTEMPT_MS: u64 = 250;
 
+/// Most bytes of an upload that wait in the socket for a slow origin. Bytes in flight are not limited.
+const UNSENT_BYTES_MAX: u32 = 64 * 1024;
+
 /// Why the origin client could not be created.
 #[derive(Debug, thiserror::Error)]
 #[error("TLS towards origins cannot be set up: {0}")]
@@ -272,6 +275,7 @@ async fn open(address: SocketAddr) -> io::Result<Dialed> {
     let tcp = TcpStream::connect(address).await?;
     let round_trip = clock::since(start);
     tcp.set_nodelay(true)?;
+    socket2::SockRef::from(&tcp).set_tcp_notsent_lowat(UNSENT_BYTES_MAX)?;
     Ok((tcp, round_trip))
 }
 

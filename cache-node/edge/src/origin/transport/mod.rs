@@ -10,7 +10,6 @@
 //! | `tracked` | a connection, and what is known about it |
 //! | `framing` | detects malformed header lines |
 //! | `read_rate` | recognises responses that deserve large reads |
-//! | `receive_queue` | limits what waits in a socket while memory is short |
 //! | `targets` | writes targets that the URI parser refuses |
 
 pub(super) mod bound_login;
@@ -20,6 +19,5 @@ pub(super) mod http1;
 pub(super) mod http2;
 pub(super) mod proxy;
 mod read_rate;
-mod receive_queue;
 pub(super) mod targets;
 pub(super) mod tracked;

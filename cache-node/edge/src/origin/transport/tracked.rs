@@ -25,11 +25,11 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::framing::FramingScanner;
 use super::read_rate::ReadRate;
-use super::receive_queue::{READ_BYTES_MAX, ReceiveQueue};
 use super::targets::TargetDecoder;
 use crate::clock;
 use crate::idle_timer::IdleTimer;
 use crate::memory::MemoryBudget;
+use crate::receive_queue::{READ_BYTES_MAX, ReceiveQueue};
 use crate::socket::{Socket, chose_http2, tcp};
 
 /// Upper bound on the round-trip estimate. A slower handshake reflects local delays rather than the

@@ -1,5 +1,5 @@
-//! Keeps what an HTTP/1.1 origin has sent ahead of its reader within the share of its fetch, once the
-//! budget for memory is half full.
+//! Keeps what an origin or a client has sent over HTTP/1 ahead of its reader within the share of its
+//! transfer, once the budget for memory is half full.
 //!
 //! Decided: only a socket whose reader lags is narrowed. Linux then stops tuning its buffer for good,
 //! so when the budget has recovered, the socket gets the largest one that `net.core.rmem_max` allows.
@@ -11,7 +11,7 @@ use crate::memory::MemoryLevel;
 
 /// Maximum bytes per read. Data read ahead of a slow client is held in several buffers, and with
 /// hundreds of slow clients that is most of a node's memory. Fast responses are exempt.
-pub(super) const READ_BYTES_MAX: usize = 32 * 1024;
+pub(crate) const READ_BYTES_MAX: usize = 32 * 1024;
 /// The same while memory is short. hyper doubles its buffer after a read that fills it.
 const SHORT_READ_BYTES_MAX: usize = 16 * 1024 - 1;
 /// A reader lags if this many bytes wait for it.
@@ -22,13 +22,13 @@ const WIDE_BYTES: usize = 4 * 1024 * 1024;
 
 /// The receive buffer of one connection.
 #[derive(Debug, Default)]
-pub(super) struct ReceiveQueue {
+pub(crate) struct ReceiveQueue {
     is_narrow: bool,
 }
 
 impl ReceiveQueue {
     /// Fits the socket's buffer to the budget, and returns how many bytes the next read may take.
-    pub(super) fn prepare_read(&mut self, tcp: &TcpStream, level: MemoryLevel) -> usize {
+    pub(crate) fn prepare_read(&mut self, tcp: &TcpStream, level: MemoryLevel) -> usize {
         let is_short = !level.is_half_free();
         let lags = || rustix::io::ioctl_fionread(tcp).is_ok_and(|bytes| bytes >= LAG_BYTES);
         let changes = if self.is_narrow { level.allows_windows() } else { is_short && lags() };
