@@ -226,8 +226,7 @@ mod tests {
     use crate::metrics::{EdgeMetrics, Metrics, ResponseSource};
 
     fn body(parts: &'static [&'static str], length: Option<u64>) -> ClientBody {
-        let parts =
-            futures::stream::iter(parts).map(|part| Ok(Bytes::from_static(part.as_bytes())));
+        let parts = stream::iter(parts).map(|part| Ok(Bytes::from_static(part.as_bytes())));
         ClientBody::stream(Box::pin(parts), length)
     }
 
