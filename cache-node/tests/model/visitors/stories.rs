@@ -26,7 +26,7 @@ const ALTERNATING_STORIES: [StoryKind; 11] = [
 ];
 
 const NAMES: [&str; 5] =
-    ["news", "a.css", "confirm?token=Aq81LmZx0Pw4", "unsubscribe", "orders/17"];
+    ["news", "a.png", "confirm?token=Aq81LmZx0Pw4", "unsubscribe", "orders/17"];
 const FIELDS: [LifetimeField; 7] = [
     LifetimeField::MaxAge,
     LifetimeField::MaxAge,
