@@ -306,8 +306,9 @@ impl CacheNode {
         groups: &TaskGroups,
     ) {
         let directory = Arc::clone(&self.directory);
-        let service =
-            service.with_fence_check(move |head| directory.fences(|it| it.vouch_for(&head.into())));
+        let service = service.with_fence_check(move |head| {
+            directory.fences(|it| it.vouch_until_deployment(&head.into()))
+        });
         let (peers, lanes) = service.with_room(self.fetcher.copy_room()).into_servers();
         let view = self.directory.watch_view();
         let lanes = ExchangeService::new(self.fetcher.clone(), lanes, self.peers.clone(), view);

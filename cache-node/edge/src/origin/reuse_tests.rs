@@ -248,6 +248,53 @@ async fn http2_is_used_if_the_site_enables_it_and_the_origin_offers_it() {
     }
 }
 
+/// Sends a request over each protocol, and returns the number of connections that were opened for them.
+async fn count_new_connections(origin: &TlsOrigin, client: &OriginClient, is_new: bool) -> usize {
+    let before = origin.connections.load(Ordering::Relaxed);
+    for more in ["", "http2 = true"] {
+        let request = OriginRequest {
+            target: "/".into(),
+            needs_new_connection: is_new,
+            ..Default::default()
+        };
+        collect(client.send(&site(&origin.url, more), request).await).await.unwrap();
+    }
+    origin.connections.load(Ordering::Relaxed) - before
+}
+
+#[tokio::test]
+async fn a_purge_or_a_request_can_rule_out_open_connections_and_cuts_no_response() {
+    let origin = start_tls_origin(&[b"h2", b"http/1.1"]).await;
+    let position = Arc::new(AtomicUsize::new(0));
+    let purged = Arc::clone(&position);
+    let find = Arc::new(move |_: &Site| purged.load(Ordering::Relaxed) as u64);
+    let client = origin.client(origin.roots.clone()).with_purges(find);
+    let unread = [origin.get(&client, "").await, origin.get(&client, "http2 = true").await];
+    for (purge, is_new, opened) in [(7, false, 2), (7, false, 0), (7, true, 2), (9, false, 2)] {
+        position.store(purge, Ordering::Relaxed);
+        assert_eq!(count_new_connections(&origin, &client, is_new).await, opened, "{purge}");
+    }
+    for response in unread {
+        assert!(collect(response).await.unwrap().starts_with("HTTP/"));
+    }
+}
+
+#[tokio::test]
+async fn busy_connections_are_replaced_at_length() {
+    let origin = start_tls_origin(&[b"h2", b"http/1.1"]).await;
+    let client = origin.client(origin.roots.clone());
+    let start = clock::monotonic();
+    let mut opened = 0;
+    while clock::since(start).as_millis() < u128::from(transport::tracked::AGE_MS.end) {
+        opened += count_new_connections(&origin, &client, false).await;
+        tokio::time::sleep(Duration::from_millis(IDLE_MS / 8)).await;
+    }
+    for _ in 0..2 {
+        opened += count_new_connections(&origin, &client, false).await;
+    }
+    assert!((4..=6).contains(&opened), "{opened}");
+}
+
 #[tokio::test]
 async fn certificates_are_verified() {
     let origin = start_tls_origin(&[b"h2", b"http/1.1"]).await;

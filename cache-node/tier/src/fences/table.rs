@@ -148,15 +148,26 @@ impl FenceTable {
     /// The Unix time in seconds of the deployment that has replaced a stored object; `None` if another
     /// purge may cover the object too, or if the deployment's fence is about to be forgotten.
     pub fn find_deployment(&self, subject: &FenceSubject<'_>) -> Option<u64> {
-        let (position, at_s) = self.kept.find_only_deployment(subject)?;
-        let knows_all = subject.fence_position >= self.gone_before.max(self.tier_start);
-        (knows_all && position > self.floor).then_some(at_s)
+        self.find_sparing_fence(subject).map(|(_, at_s)| at_s)
     }
 
-    /// Like [`FenceTable::find_deployment`] for another node's object, to which the forgotten fences
-    /// may not have been applied.
-    pub fn find_deployment_at_peer(&self, subject: &FenceSubject<'_>) -> Option<u64> {
-        self.find_deployment(subject).filter(|_| subject.fence_position >= self.floor)
+    fn find_sparing_fence(&self, subject: &FenceSubject<'_>) -> Option<(u64, u64)> {
+        let knows_all = subject.fence_position >= self.gone_before.max(self.tier_start);
+        self.kept.find_only_deployment(subject).filter(|(at, _)| knows_all && *at > self.floor)
+    }
+
+    /// Like [`FenceTable::find_deployment`] for an object outside the store, to which the forgotten fences
+    /// were not applied here. See [`FenceTable::admits`] for `vouched`.
+    pub fn find_vouched_deployment(&self, subject: &FenceSubject<'_>, vouched: u64) -> Option<u64> {
+        self.find_deployment(subject).filter(|_| subject.fence_position.max(vouched) >= self.floor)
+    }
+
+    /// Like [`FenceTable::vouch_for`]. If only deployments cover the object, returns the position before the
+    /// first. No node admits the object by that: it knows that fence, or its floor is higher.
+    pub fn vouch_until_deployment(&self, subject: &FenceSubject<'_>) -> Option<u64> {
+        let before_deployment =
+            || self.find_sparing_fence(subject).map(|(position, _)| position - 1);
+        self.vouch_for(subject).or_else(before_deployment)
     }
 
     /// The Unix time in seconds of a site's newest deployment.

@@ -94,7 +94,8 @@ impl FetcherState {
     }
 
     /// Stores an object. `checked_position` is the position up to which the index or its holder has
-    /// checked it. A purged object is completed for its current readers, and removed at once.
+    /// checked it. A purged object is completed for its current readers, and removed at once,
+    /// unless it outlasts a deployment.
     ///
     /// # Errors
     /// When fences that cover the object may have been dropped, or the store refuses it.
@@ -111,7 +112,7 @@ impl FetcherState {
         }
         let stored = object.write(&self.store).await?;
         drop(admission);
-        if self.directory.is_purged(head) {
+        if self.directory.is_purged(head) && !self.is_vouched_kept_file(head, checked_position) {
             let directory = Arc::clone(&self.directory);
             on_heap(|| self.remove(head.key, move |head| directory.is_purged(head))).await;
         }

@@ -3,7 +3,7 @@
 use http::Method;
 use shoal_http::caching::changed_site::{SiteVerdict, judge_stored};
 use shoal_http::caching::directives::RequestDirectives;
-use shoal_http::caching::vary;
+use shoal_http::caching::{vary, web_files};
 use shoal_http::site::Site;
 use shoal_proto::ObjectHead;
 
@@ -110,6 +110,18 @@ impl FetcherState {
             }
             None => self.collect_site_facts(&request.site, head),
         }
+    }
+
+    /// Whether a stored object is purged, but stays for the pages that are still open after a deployment.
+    pub(crate) fn is_kept_file(&self, head: &ObjectHead) -> bool {
+        self.is_vouched_kept_file(head, u64::MAX)
+    }
+
+    /// Like [`FetcherState::is_kept_file`], for an object that others have checked up to a position.
+    pub(crate) fn is_vouched_kept_file(&self, head: &ObjectHead, vouched: u64) -> bool {
+        let deployed_at_s =
+            self.directory.fences(|fences| fences.find_vouched_deployment(&head.into(), vouched));
+        deployed_at_s.is_some_and(|at_s| web_files::is_kept(head, at_s, clock::unix_ms()))
     }
 
     /// Whether a copy may be compressed, pinned or passed to other nodes as the current one.

@@ -1,7 +1,7 @@
 //! Serves a script, style or font that a deployment has removed from the origin, since open pages still load it.
 //!
 //! To everything else, such a file is purged: no node validates, copies or publishes it, and the index forgets it.
-//! Only the sweeper spares it. A node that lacks the file therefore queries the key's owners, and streams it from
+//! It only stays in the store. A node that lacks the file therefore queries the key's owners, and streams it from
 //! there without storing it.
 //!
 //! Invariants: the file answers only a client that it would have answered before the deployment, and only while
@@ -13,7 +13,6 @@ use std::sync::Arc;
 use futures::stream::{self, StreamExt};
 use shoal_http::caching::changed_site::SiteVerdict;
 use shoal_http::caching::serve::is_ever_fresh;
-use shoal_http::caching::web_files;
 use shoal_proto::{Manifest, ObjectHead, ObjectKey};
 
 use crate::clock;
@@ -30,10 +29,6 @@ use crate::metrics::ResponseSource;
 
 /// Most other nodes whose copies are examined for one key.
 const HOLDERS_MAX: usize = 3;
-
-fn is_kept(head: &ObjectHead, deployed_at_s: Option<u64>) -> bool {
-    deployed_at_s.is_some_and(|at_s| web_files::is_kept(head, at_s, clock::unix_ms()))
-}
 
 impl FetchRequest {
     /// Without a lifetime, the origin has judged each client, and its stand-in may be a refusal.
@@ -80,8 +75,7 @@ impl FetcherState {
         key: ObjectKey,
     ) -> Option<FetchedObject> {
         let stored = self.store.get(&key).await.filter(|it| it.is_whole())?;
-        let head = stored.manifest().head();
-        if !is_kept(head, self.directory.fences(|fences| fences.find_deployment(&head.into()))) {
+        if !self.is_kept_file(stored.manifest().head()) {
             return None;
         }
         let request = FetchRequest { key, ..request.clone() };
@@ -92,13 +86,13 @@ impl FetcherState {
         let holders = self.directory.lookup_tierless(key).await;
         for (holder, object) in holders.into_iter().take(HOLDERS_MAX) {
             let reply = self.peers.fetch_checked_manifest(&holder, key, object);
-            let Ok(Ok((manifest, _))) = tokio::time::timeout(OPTIONAL_MANIFEST_WAIT, reply).await
+            let Ok(Ok((manifest, vouched))) =
+                tokio::time::timeout(OPTIONAL_MANIFEST_WAIT, reply).await
             else {
                 continue;
             };
             let head = manifest.shared_head();
-            let subject = (&*head).into();
-            if is_kept(&head, self.directory.fences(|it| it.find_deployment_at_peer(&subject))) {
+            if self.is_vouched_kept_file(&head, vouched) {
                 let inner = Arc::clone(self);
                 let source = Arc::new((holder, manifest));
                 let body = move |range| inner.stream_from_holder(&source, range);

@@ -150,7 +150,9 @@ impl<'a> ObjectPublisher<'a> {
             };
             if refused {
                 tracing::info!("a purge arrived while the object was filled");
-                if self.inner.directory.verdict(manifest.head()) != FenceVerdict::Stale {
+                if self.inner.directory.verdict(manifest.head()) != FenceVerdict::Stale
+                    && !self.inner.is_kept_file(manifest.head())
+                {
                     let position = manifest.head().fence_position;
                     let as_old = move |head: &ObjectHead| head.fence_position <= position;
                     self.inner.remove(self.key, as_old).await;

@@ -43,7 +43,7 @@ const RESET_WAIT: Duration = Duration::from_millis(10);
 
 /// How long a connection takes new requests, in milliseconds. Servers that join an origin get their share
 /// after this time. Each connection draws its own limit, so that they are not all replaced at once.
-const AGE_MS: Range<u64> = 10_000..20_000;
+pub(crate) const AGE_MS: Range<u64> = 10_000..20_000;
 
 /// The observed state of one connection.
 #[derive(Debug, Default)]

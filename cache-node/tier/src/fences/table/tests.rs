@@ -23,6 +23,39 @@ fn pass(table: &mut FenceTable) -> u64 {
 }
 
 #[test]
+fn a_deployment_is_a_hard_fence_that_hides_no_other_purge() {
+    let deployment =
+        |position, at_s| fence(position, Matcher::Deployment("docs".into(), at_s), false);
+    let [one, two] = [key(1), key(2)];
+    let mut table = FenceTable::after_pass(0);
+    table.add(&fence(3, Matcher::Site("docs".into()), false));
+    table.add(&deployment(5, 100));
+    table.add(&deployment(7, 200));
+    table.add(&fence(8, Matcher::Key(two), true));
+    let found = [2, 3, 5, 7].map(|filled| table.find_deployment(&subject(&one, filled)));
+    assert_eq!(found, [None, Some(100), Some(200), None]);
+    assert_eq!(table.find_deployment(&subject(&two, 3)), None, "its URL was purged");
+    assert_eq!(table.find_last_deployment("docs"), Some(200));
+    assert_eq!(table.verdict(&subject(&one, 6)), FenceVerdict::Gone);
+    assert_eq!(pass(&mut table), 4, "a restarted node must learn of both deployments");
+
+    let file = subject(&one, 3);
+    let vouched = table.vouch_until_deployment(&file).unwrap();
+    let mut restarted = FenceTable::after_pass(4);
+    restarted.add(&deployment(5, 100));
+    assert_eq!(restarted.find_vouched_deployment(&file, 0), None);
+    assert_eq!(restarted.find_vouched_deployment(&file, vouched), Some(100));
+    assert!(!restarted.admits(&file, vouched) && !FenceTable::after_pass(5).admits(&file, vouched));
+}
+
+#[test]
+fn an_earlier_release_reads_a_deployment_as_a_hard_purge_of_its_site() {
+    let wire = fence(5, Matcher::Deployment("docs".into(), 100), false).matcher.unwrap();
+    let read = FenceRule::try_from(&v1::FenceMatcher { deployed_at_s: 0, ..wire }).unwrap();
+    assert_eq!(read, FenceRule { matcher: Matcher::Site("docs".into()), soft: false });
+}
+
+#[test]
 fn only_a_matching_hard_fence_counts_as_the_purge_of_an_object() {
     let mut table = FenceTable::after_pass(0);
     let k = key(1);
@@ -141,6 +174,7 @@ fn step() -> impl Strategy<Value = NodeEvent> {
         4 => (0..6u64).prop_map(|n| Some(Matcher::Key(key(n)))),
         1 => Just(Some(Matcher::Site("docs".into()))),
         1 => (0..4u64).prop_map(|label| Some(Matcher::Tag("docs".into(), label))),
+        2 => (1..4u64).prop_map(|at_s| Some(Matcher::Deployment("docs".into(), at_s))),
         1 => Just(None),
     ];
     prop_oneof![
@@ -188,6 +222,20 @@ impl ModelNode {
         self.table.verdict(&FenceSubject { labels: &label, ..subject(&key, filled) })
     }
 
+    /// Whether the table lets an object outlast a deployment although another purge has covered it.
+    fn spares_purged(&self, k: u64, filled: u64) -> bool {
+        let key = key(k);
+        let label = label(k);
+        let subject = FenceSubject { labels: &label, ..subject(&key, filled) };
+        let is_purge = |fence: &&v1::Fence| {
+            fence.matcher.as_ref().is_none_or(|it| it.deployed_at_s == 0 || it.soft)
+        };
+        let purges =
+            Self { log: self.log.iter().filter(is_purge).cloned().collect(), ..Self::new() };
+        self.table.find_deployment(&subject).is_some()
+            && purges.expected_verdict(k, filled) != FenceVerdict::Clear
+    }
+
     /// Creates a table that keeps few fences, so that it forgets many.
     fn table(mark: u64) -> FenceTable {
         FenceTable { kept_max: 3, ..FenceTable::after_pass(mark) }
@@ -227,7 +275,8 @@ impl ModelNode {
                 self.stored.retain(|(k, filled)| {
                     let key = key(*k);
                     let label = label(*k);
-                    !table.should_remove(&FenceSubject { labels: &label, ..subject(&key, *filled) })
+                    let subject = FenceSubject { labels: &label, ..subject(&key, *filled) };
+                    !table.should_remove(&subject) || table.find_deployment(&subject).is_some()
                 });
                 self.mark = self.table.end_pass(pass);
             }
@@ -253,6 +302,7 @@ proptest! {
                 let actual = node.actual_verdict(*k, *filled);
                 let truth = node.expected_verdict(*k, *filled);
                 prop_assert!(actual >= truth, "key {k} of {filled}: {actual:?}, expected {truth:?}");
+                prop_assert!(!node.spares_purged(*k, *filled), "key {k} of {filled}");
             }
         }
     }

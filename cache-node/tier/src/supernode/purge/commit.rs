@@ -78,3 +78,27 @@ pub(in super::super) async fn purge(
     };
     Ok(v1::PurgeReply { position, nodes_acknowledged, nodes_expired, pins })
 }
+
+#[cfg(test)]
+mod tests {
+    use shoal_proto::NodeId;
+
+    use super::*;
+
+    #[test]
+    fn a_deployment_is_a_plain_purge_while_a_member_runs_an_earlier_release() {
+        let [deployment, plain] = [Matcher::Deployment("a".into(), 7), Matcher::Site("a".into())]
+            .map(|matcher| FenceRule { matcher, soft: false });
+        let current = Member { version: "0.5.0".into(), ..Member::node(NodeId(1), "current") };
+        let earlier = Member { version: "0.4.0".into(), ..Member::node(NodeId(2), "earlier") };
+        let down = Member { up: false, ..earlier.clone() };
+        for (other, expected) in [
+            (current.clone(), &deployment),
+            (down.clone(), &deployment),
+            (earlier, &plain),
+            (Member { voter: true, ..down }, &plain),
+        ] {
+            assert_eq!(fit_to_members(&deployment, || vec![current.clone(), other]), *expected);
+        }
+    }
+}

@@ -179,9 +179,11 @@ pub(super) async fn purge_once(world: &Arc<SimWorld>, number: u64, rng: &mut Sim
     let soft = rng.one_in(4);
     let called = now_us();
     let Some(route) = random_route(world, WRITERS + 80 + number, rng) else { return false };
-    let description = format!("{matcher:?}, soft {soft}");
+    // Every other hard purge of a site is a deployment.
+    let deployed_at_s = if key.is_multiple_of(2) { 0 } else { 1 + called / 1_000_000 };
+    let description = format!("{matcher:?}, soft {soft}, deployed at {deployed_at_s}");
     let call = move |node: Arc<SimSuperNode>| {
-        node.purge(v1::FenceMatcher { matcher: Some(matcher.clone()), soft, deployed_at_s: 0 })
+        node.purge(v1::FenceMatcher { matcher: Some(matcher.clone()), soft, deployed_at_s })
     };
     let result = world.call_super_node(route, PURGE_TIMEOUT_MS, call).await;
     let returned = result.map(|_| now_us());
