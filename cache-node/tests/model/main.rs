@@ -1,7 +1,7 @@
 //! The model test of the edge: whatever Shoal answers, the origin would have given that client
 //! within the time that the rules allow.
 //!
-//! Each seed generates one scenario of each of three families. Their steps run against real nodes and
+//! Each seed generates one scenario of each of four families. Their steps run against real nodes and
 //! mock hosts on loopback, an oracle judges the recorded history, and a failing scenario is shrunk
 //! (`family.rs`). A seed fixes the scenario, but not the order of concurrent requests.
 //!
@@ -10,6 +10,7 @@
 //! | upstreams | registries, hubs, buckets and their quirks; ranges, conditions, time and failures | `generate.rs`, `catalogue/`, `oracle/` |
 //! | sites | every key of a site; spellings of paths, hosts, headers and cookies; proxies and chains | `sites/` |
 //! | visitors | lifetimes, ages, variants, crowds, and what CDNs and browsers add; it also judges the cost | `visitors/` |
+//! | deployments | servers that change behind one address, what they send for files that they lack, and purges | `deployments/` |
 //!
 //! `survival/` is a further test, with a cluster per seed: pins under outages, restarts and damage.
 //!
@@ -46,6 +47,7 @@ mod compression;
 mod content;
 mod coverage;
 mod credentials;
+mod deployments;
 mod downloads;
 mod family;
 mod generate;
@@ -70,6 +72,7 @@ mod world;
 use std::ops::Range;
 
 use cluster::ModelCluster;
+use deployments::GeneratedDeployments;
 use family::run_seeds;
 use run::GeneratedUpstreams;
 use sites::GeneratedSites;
@@ -127,6 +130,13 @@ async fn every_response_of_a_generated_site_is_for_its_client() {
 async fn every_response_to_a_visitor_costs_no_more_than_it_must() {
     let cluster = ModelCluster::start_empty(102).await;
     run_seeds::<GeneratedVisitors>(&cluster).await;
+    cluster.assert_clean_logs();
+}
+
+#[tokio::test]
+async fn every_response_after_a_deployment_keeps_pages_working() {
+    let cluster = ModelCluster::start(103).await;
+    run_seeds::<GeneratedDeployments>(&cluster).await;
     cluster.assert_clean_logs();
 }
 
