@@ -112,7 +112,7 @@ fn matches(matcher: &Matcher, subject: &FenceSubject<'_>) -> bool {
     let unknown = subject.labels.is_empty();
     match matcher {
         Matcher::Key(key) => key == subject.key,
-        Matcher::Site(site) => site == subject.site,
+        Matcher::Site(site) | Matcher::Deployment(site, _) => site == subject.site,
         Matcher::Prefix(site, label) => {
             (subject.labels.contains(label) || unknown) && site == subject.site
         }
