@@ -30,9 +30,15 @@ app.kubernetes.io/part-of: shoal
 {{ include "shoal.selector" . }}
 {{- end -}}
 
+{{/* Where a registry has no room for charts/shoal, the chart is published as shoal-chart. Selectors cannot
+change, so its objects keep their labels. */}}
+{{- define "shoal.application" -}}
+{{- ternary "shoal" .Chart.Name (eq .Chart.Name "shoal-chart") -}}
+{{- end -}}
+
 {{- define "shoal.selector" -}}
 {{- $root := index . 0 -}}
-app.kubernetes.io/name: {{ $root.Chart.Name }}
+app.kubernetes.io/name: {{ include "shoal.application" $root }}
 app.kubernetes.io/instance: {{ $root.Release.Name }}
 app.kubernetes.io/component: {{ index . 1 }}
 {{- end -}}
@@ -97,12 +103,24 @@ them, the field's manager decides. */}}
 {{- end -}}
 {{- end -}}
 
-{{/* Egress to DNS and by the given rules; to any destination if there are none. */}}
-{{- define "shoal.egress" -}}
-{{- if . -}}
+{{/* Egress to DNS. Policies match the port of the pod, not that of its Service: on OpenShift, 5353. */}}
+{{- define "shoal.dnsEgress" -}}
 - ports:
     - {port: 53, protocol: UDP}
     - {port: 53, protocol: TCP}
+- to:
+    - namespaceSelector:
+        matchLabels:
+          kubernetes.io/metadata.name: openshift-dns
+  ports:
+    - {port: 5353, protocol: UDP}
+    - {port: 5353, protocol: TCP}
+{{- end -}}
+
+{{/* Egress to DNS and by the given rules; to any destination if there are none. */}}
+{{- define "shoal.egress" -}}
+{{- if . -}}
+{{ include "shoal.dnsEgress" . }}
 {{ toYaml . }}
 {{- else -}}
 - {}

@@ -3,7 +3,7 @@
 use http::Method;
 use shoal_http::caching::changed_site::{SiteVerdict, judge_stored};
 use shoal_http::caching::directives::RequestDirectives;
-use shoal_http::caching::{vary, web_files};
+use shoal_http::caching::{shared_files, vary, web_files};
 use shoal_http::site::Site;
 use shoal_proto::ObjectHead;
 
@@ -33,10 +33,16 @@ impl FetchRequest {
 }
 
 impl FetcherState {
-    /// Whether the request selects a response, by `Vary`.
+    /// Whether the request selects a response, by `Vary` and the site's rules for files.
     pub(crate) fn selects(&self, head: &ObjectHead, request: &FetchRequest) -> bool {
-        head.header("vary").is_none()
-            || vary::selects(head, &self.secret, &vary::as_sent(&request.site, &request.headers))
+        if !shared_files::depends_on_request(&request.site, head) {
+            return true;
+        }
+        let sent = vary::as_sent(&request.site, &request.headers);
+        match request.part() {
+            Some(_) => vary::selects(head, &self.secret, &sent),
+            None => shared_files::selects(&request.site, head, &self.secret, &sent),
+        }
     }
 
     /// Whether this node serves the site's fresh copies without a validation.
