@@ -77,11 +77,13 @@ struct BudgetCounters {
     continuations: tokio::sync::Mutex<()>,
 }
 
-/// The shares of one site, and the queue of its waiting requests.
+/// The shares of one site, and a queue for each mark, so that nothing waits behind a lower one.
 #[derive(Debug, Default)]
 struct SiteMemory {
     held_bytes: AtomicU64,
-    queue: tokio::sync::Mutex<()>,
+    requests: tokio::sync::Mutex<()>,
+    misses: tokio::sync::Mutex<()>,
+    fetches: tokio::sync::Mutex<()>,
 }
 
 /// Bytes of the budget, which return to it on drop.
@@ -173,13 +175,25 @@ impl MemoryBudget {
         let site_bytes = || site.held_bytes.load(Ordering::Relaxed);
         let fits = || self.level().admits(purpose, site_bytes(), bytes);
         if !fits() {
-            if !self.level().may_wait(site_bytes()) {
+            // A fetch belongs to a request that has its share already.
+            if purpose == MemoryUse::Requests && !self.level().may_wait(site_bytes()) {
                 return None;
             }
             let _waiting = self.charge(MemoryUse::Requests, sizes::WAITING_BYTES);
-            Box::pin(wait_in_queue(&site.queue, ADMISSION_WAIT_MAX, fits)).await?;
+            let queue = if purpose == MemoryUse::Fetches { &site.fetches } else { &site.requests };
+            Box::pin(wait_in_queue(queue, ADMISSION_WAIT_MAX, fits)).await?;
         }
         Some(self.create_share(Some(purpose), Some(site), bytes))
+    }
+
+    /// Waits briefly until a request that has its share may start a flight; false is a refusal.
+    pub async fn admit_miss(&self, site: &str) -> bool {
+        if self.level().admits_miss(u64::MAX) {
+            return true;
+        }
+        let site = self.find_site(site);
+        let fits = || self.level().admits_miss(site.held_bytes.load(Ordering::Relaxed));
+        fits() || Box::pin(wait_in_queue(&site.misses, ADMISSION_WAIT_MAX, fits)).await.is_some()
     }
 
     /// Takes a share without which a running response cannot continue. It has precedence over new

@@ -6,24 +6,28 @@ use super::MemoryUse;
 use super::sizes::PIECE_BYTES_MIN;
 
 /// The marks are in parts of the capacity.
-const PARTS: u64 = 32;
+const PARTS: u64 = 64;
 /// The large windows of HTTP/2.
-const WINDOW_MARK: u64 = 12;
+const WINDOW_MARK: u64 = 24;
 /// Extras for transfers of any pace.
-const SPARE_MARK: u64 = 16;
+const SPARE_MARK: u64 = 32;
 /// Extras that a transfer has earned by its pace.
-const EARNED_MARK: u64 = 26;
-/// Fetches stop before requests, so that hits and stale copies can still be served.
-const FETCH_MARK: u64 = 27;
-const REQUEST_MARK: u64 = 28;
-const WAITING_MARK: u64 = 29;
-/// New connections and streams, and responses that have begun.
-const CONNECTION_MARK: u64 = 30;
+const EARNED_MARK: u64 = 52;
+/// New flights stop before requests, so that hits and stale copies can still be served.
+const MISS_MARK: u64 = 54;
+const REQUEST_MARK: u64 = 56;
+const WAITING_MARK: u64 = 57;
+/// Fetches stop after the requests that need them, which could otherwise take all and wait in vain.
+const FETCH_MARK: u64 = 59;
+/// A response that has begun.
+const CONTINUATION_MARK: u64 = 60;
+/// New connections and streams, whose site is not known yet.
+const CONNECTION_MARK: u64 = 62;
 /// A site may pass its marks by this many parts, less what it holds.
-const SITE_RESERVE_PARTS: u64 = 4;
+const SITE_RESERVE_PARTS: u64 = 8;
 /// Slow transfers may hold this part of the capacity as extras, or half of what exceeds
 /// [`SHARES_BYTES`] if that is more. They cannot give them back when further clients arrive.
-const SPARE_PART: u64 = 8;
+const SPARE_PART: u64 = 10;
 /// Enough for the shares of the default number of connections.
 const SHARES_BYTES: u64 = 512 * 1024 * 1024;
 
@@ -106,12 +110,17 @@ impl MemoryLevel {
         self.held_bytes + bytes <= self.site_mark_bytes(mark, site_bytes)
     }
 
+    /// Whether a site that holds `site_bytes` may start a further flight.
+    pub(super) fn admits_miss(self, site_bytes: u64) -> bool {
+        self.held_bytes < self.site_mark_bytes(MISS_MARK, site_bytes)
+    }
+
     /// Whether a further request of a site that holds `site_bytes` may wait for its share.
     pub(super) fn may_wait(self, site_bytes: u64) -> bool {
         self.held_bytes < self.site_mark_bytes(WAITING_MARK, site_bytes)
     }
 
     pub(super) fn admits_continuation(self, bytes: u64) -> bool {
-        self.held_bytes + bytes <= self.mark_bytes(CONNECTION_MARK)
+        self.held_bytes + bytes <= self.mark_bytes(CONTINUATION_MARK)
     }
 }

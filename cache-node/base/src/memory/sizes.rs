@@ -12,9 +12,9 @@ pub const PIECE_BYTES_MIN: usize = 8 * 1024;
 /// An idle client connection.
 pub const CONNECTION_BYTES: u64 = 6 * KIB;
 /// What TLS adds to a connection.
-pub const TLS_BYTES: u64 = 12 * KIB;
+pub const TLS_BYTES: u64 = 10 * KIB;
 /// What HTTP/1 adds while it has a request: its buffers, and the unsent bytes in its socket.
-pub const HTTP1_BYTES: u64 = 22 * KIB;
+pub const HTTP1_BYTES: u64 = 20 * KIB;
 /// What HTTP/2 adds to a connection.
 pub const HTTP2_BYTES: u64 = 56 * KIB;
 /// A stream of HTTP/2 that was not answered at once.

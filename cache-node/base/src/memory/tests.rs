@@ -23,16 +23,18 @@ fn take_all(budget: &MemoryBudget, purpose: MemoryUse, site: &str) -> Vec<Memory
 }
 
 #[tokio::test]
-async fn a_site_leaves_memory_to_its_hits_and_to_other_sites() {
+async fn a_site_leaves_memory_to_its_hits_its_fetches_and_other_sites() {
     let budget = create_budget(32 * MIB);
-    let fetches = take_all(&budget, MemoryUse::Fetches, "a");
+    let flights = budget.charge_site(MemoryUse::Fetches, "a", 27 * MIB);
+    assert_eq!(["a", "b"].map(|site| budget.admit_miss(site).now_or_never()), [None, Some(true)]);
     let hits = take_all(&budget, MemoryUse::Requests, "a");
-    assert_eq!((fetches.len(), hits.len()), (27 * 16, 16));
+    let fetches = take_all(&budget, MemoryUse::Fetches, "a");
+    assert_eq!((hits.len(), fetches.len()), (16, 24));
     assert!(budget.level().accepts_connections());
     let others = ["b", "c", "d"].map(|site| take_all(&budget, MemoryUse::Requests, site));
-    assert_eq!(others.each_ref().map(Vec::len), [32, 16, 8]);
+    assert_eq!(others.each_ref().map(Vec::len), [20, 10, 5]);
     assert!(!budget.level().is_exhausted());
-    drop((fetches, hits, others));
+    drop((flights, fetches, hits, others));
     assert_eq!(budget.level().held_bytes, 0);
 }
 

@@ -266,9 +266,11 @@ impl PlainClient {
         while self.sent < self.out.len() + body.len() {
             let head = self.out.get(self.sent..).unwrap_or_default();
             let body = &body[self.sent.saturating_sub(self.out.len())..];
-            self.queue.prepare_write(&mut self.socket, head.len() + body.len());
+            let prepared = self.queue.poll_prepare(&mut self.socket, cx, head.len() + body.len());
             let socket = Pin::new(&mut self.socket);
-            let polled = if body.is_empty() {
+            let polled = if prepared.is_pending() {
+                Poll::Pending
+            } else if body.is_empty() {
                 socket.poll_write(cx, head)
             } else {
                 socket.poll_write_vectored(cx, &[IoSlice::new(head), IoSlice::new(body)])

@@ -28,7 +28,7 @@ use super::request::types::{FetchError, FetchRequest, Lookup, Result, StaleReaso
 use super::response::found::{FoundObject, LookupResult};
 use super::sources::from_store::LocalLookup;
 use crate::clock;
-use crate::metrics::ResponseSource;
+use crate::metrics::{OverloadCause, ResponseSource};
 
 /// How often a request waits for a response that it cannot use. After one error or private response,
 /// the next may be shareable.
@@ -200,7 +200,7 @@ impl Fetcher {
                     self.use_stored(stored, request, wasted_waits < WASTED_WAITS_MAX)?
                 }
                 ReadState::Join => {
-                    self.admit_miss(request)?;
+                    self.admit_miss(request).await?;
                     let is_first = joined.replace(request.key) != Some(request.key);
                     self.join(request, is_first).await?
                 }
@@ -287,7 +287,7 @@ impl Fetcher {
     }
 
     /// Checks that the request may join or start its key's flight.
-    fn admit_miss(&self, request: &FetchRequest) -> Result<()> {
+    async fn admit_miss(&self, request: &FetchRequest) -> Result<()> {
         // The origin may redirect each variant to another place, which only a new probe finds.
         if request.variant_of.is_some()
             && request.locator.is_some()
@@ -296,8 +296,13 @@ impl Fetcher {
         {
             return Err(FetchError::OtherVersion { origin: request.site.origin() });
         }
-        if !self.inner.flights.has(&request.key) {
-            request.charge_miss()?;
+        if self.inner.flights.has(&request.key) {
+            return Ok(());
+        }
+        request.charge_miss()?;
+        // A part may belong to a response that has begun.
+        if request.part().is_none() && !self.memory_budget().admit_miss(request.site.name()).await {
+            return Err(self.inner.origin.refuse_overloaded(OverloadCause::Memory).into());
         }
         Ok(())
     }

@@ -8,6 +8,7 @@
 //! connection that ends first.
 
 use std::io::{self, ErrorKind};
+use std::task::{Context, Poll};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use socket2::SockRef;
@@ -99,6 +100,22 @@ impl SendQueue {
                 || is_drained(tcp).then_some(()).ok_or(io::Error::from(ErrorKind::WouldBlock));
             drop(tcp.try_io(Interest::WRITABLE, check));
         }
+    }
+
+    /// Like [`SendQueue::prepare_write`], and waits for the socket if memory is short. TLS would otherwise
+    /// take a further piece into a buffer of its own.
+    pub(crate) fn poll_prepare(
+        &mut self,
+        socket: &mut Socket,
+        cx: &mut Context<'_>,
+        bytes: usize,
+    ) -> Poll<()> {
+        self.prepare_write(socket, bytes);
+        if self.limit_bytes != LEAN_BYTES {
+            return Poll::Ready(());
+        }
+        // The write reports an error.
+        tcp(socket).poll_write_ready(cx).map(drop)
     }
 
     pub(crate) fn count_written(&mut self, bytes: usize) {

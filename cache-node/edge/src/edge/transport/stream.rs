@@ -272,11 +272,13 @@ impl AsyncWrite for ClientStream {
         pieces: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let this = &mut *self;
+        let mut prepared = Poll::Ready(());
         if let (Either::Left(socket), Some(queue)) = (&mut this.socket, &mut this.queue) {
-            queue.prepare_write(socket, pieces.iter().map(|piece| piece.len()).sum());
+            prepared = queue.poll_prepare(socket, cx, pieces.iter().map(|piece| piece.len()).sum());
             this.connection.paced_bytes.store(queue.paced_bytes(), Ordering::Relaxed);
         }
-        let polled = this.poll_write_pieces(cx, pieces);
+        let polled =
+            if prepared.is_ready() { this.poll_write_pieces(cx, pieces) } else { Poll::Pending };
         if let (Poll::Ready(Ok(count)), Some(queue)) = (&polled, &mut this.queue) {
             queue.count_written(*count);
         }
