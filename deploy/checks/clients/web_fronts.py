@@ -5,6 +5,7 @@ written for the application. Shoal is two nodes behind HAProxy, and gets only a 
 
 import collections
 import dataclasses
+import functools
 import secrets
 from collections.abc import Callable, Iterator
 
@@ -173,7 +174,7 @@ def compare(fronts: Fronts, preset: str, nginx_rules: str, visit: Callable[[NewP
         browser = fronts.start_browser(start())
         before, _ = bench.cost()
         try:
-            visit(lambda browser=browser: Person(browser, fronts))
+            visit(functools.partial(Person, browser, fronts))
         except Trouble as trouble:
             raise Trouble(f"with {name}: {trouble}") from None
         browser.end()
