@@ -16,7 +16,7 @@ use http::header::{
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
 use http_body::Body;
 use hyper::upgrade::OnUpgrade;
-use shoal_http::caching::{downstream, serve};
+use shoal_http::caching::{downstream, serve, web_files};
 use shoal_http::message::chain;
 use shoal_http::message::hop::{self, HeaderLookup};
 use shoal_http::upstream::{denials, ollama};
@@ -28,10 +28,10 @@ use super::request::admission::{self, Refusal};
 use super::request::client_request::ClientRequest;
 use super::request::request_head::RequestHead;
 use super::request::request_trace::RequestTrace;
-use super::request::route;
 use super::request::settled::{
     ArrivedRequest, CacheRequest, RequestParts, SettledRequest, SignedForm,
 };
+use super::request::{request_memory, route};
 use super::response::access_log::PendingAccessEntry;
 use super::response::body::ClientBody;
 use super::response::respond::{self, Reply};
@@ -119,7 +119,7 @@ fn route_and_answer(
         finisher.request_trace.ensure_span(edge, &request, connection.secure);
         return finisher.finish_now(edge, &request, refusal);
     }
-    let cached = match hit::reply(edge, &settled) {
+    let cached = match hit::reply(edge, &settled, connection.paced_bytes()) {
         Ok(reply) => return finisher.finish_now(edge, &request, reply),
         Err(cached) => cached.map(CacheRequest::into_owned),
     };
@@ -324,6 +324,10 @@ async fn answer(
     request: &ClientRequest,
     cached: Option<CacheRequest<'static>>,
 ) -> Reply {
+    let has_body = !incoming.body().is_end_stream();
+    let Some(share) = request_memory::take_share(edge, request, has_body).await else {
+        return Reply::without_memory(edge, request);
+    };
     let upgrade = request.headers.contains_key(UPGRADE);
     // A tunnel counts as a request in flight for as long as it is open.
     let upgrade =
@@ -353,7 +357,11 @@ async fn answer(
     causes::mark_loop(edge, request, (&uri, &sent), &mut reply);
     // After the filters, since the site's `response_headers` may state a lifetime.
     let status = reply.response.status();
-    if reply.stale.is_some() && request.policy.digest.is_none() {
+    let headers = reply.response.headers();
+    let has_false_lifetime =
+        web_files::is_stand_in(&request.site, &request.target, status.as_u16(), headers)
+            && request.site.response_headers.set_lifetime();
+    if has_false_lifetime || (reply.stale.is_some() && request.policy.digest.is_none()) {
         downstream::mark_stale(&request.site, reply.response.headers_mut());
     }
     if status == StatusCode::OK
@@ -361,6 +369,7 @@ async fn answer(
     {
         reply.response.headers_mut().insert(LOCATION, location);
     }
+    reply.response.body_mut().count_in(share);
     reply
 }
 

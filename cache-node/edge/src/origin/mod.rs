@@ -12,6 +12,9 @@
 //! origin closed the pooled connection before it could have read the request; this applies only to
 //! idempotent methods without a body. [`transport::http2`] describes its own retries.
 //!
+//! A load balancer chooses a server per connection. So a connection takes requests only for a short time
+//! ([`transport::tracked`]), and none for a site that was purged after it was opened ([`pools`]).
+//!
 //! A module imports only from those below it in this table, and the shared state from this file.
 //!
 //! | module | purpose |
@@ -61,6 +64,7 @@ pub(crate) use login::CallerError;
 pub use login::{IdentityConfig, IdentityHost};
 pub(crate) use message::body::IncomingBody;
 pub use message::body::{BodyError, BodyPiece, BodyStream, RequestBody, Trailers};
+pub(crate) use message::body_memory::is_stream;
 pub(crate) use message::head::append_member;
 pub use message::interim::{Interim, Interims};
 pub(crate) use slow::{SlowOrigins, Slowness, name_origin};
@@ -69,21 +73,22 @@ pub use transport::connect::OriginSetupError;
 pub use upgrade::{Duplex, UpgradeOutcome};
 
 use crate::clock;
+use crate::memory::{MemoryBudget, MemoryShare, MemoryUse, sizes};
 use crate::metrics::{OriginMetrics, OverloadCause};
 use crate::tasks::Tasks;
 use budget::SiteBudgets;
 use login::{Logins, NodeIdentities};
 use message::body::SendBody;
 use message::failure::SendFailure;
+use message::head::Reuse;
 use message::response;
-use pools::{Pools, SitePools};
+use pools::{FindSitePurge, Pools, SitePools};
 use routing::bypass::Bypasses;
 use routing::health::OriginHealth;
 use slots::RequestSlots;
 use transport::bound_login::has_bound_login;
 use transport::connect::{self, OriginConnector};
-use transport::http1::{self, Reuse};
-use transport::http2;
+use transport::{http1, http2};
 
 /// Idle timeout of pooled connections, in milliseconds. Shorter than the 5 s after which common
 /// servers close them.
@@ -113,6 +118,8 @@ pub struct OriginRequest {
     pub is_probe: bool,
     /// A node has removed the client's credentials, so a rate limit on it may not apply to clients.
     pub is_as_guest: bool,
+    /// The request must not use a connection that is already open.
+    pub needs_new_connection: bool,
     /// How the request is treated.
     pub policy: Arc<RequestPolicy>,
     /// Its priority while it waits for the site's budget or a slot.
@@ -225,11 +232,13 @@ impl Destination<'_> {
 pub struct OriginClient {
     pools: Arc<Pools>,
     site_pools: Arc<SitePools>,
+    find_site_purge: FindSitePurge,
     roots: Arc<rustls::RootCertStore>,
     /// Encodes targets that the URI parser rejects, until they are written.
     mark: RawTargetMark,
     metrics: OriginMetrics,
     slots: Arc<RequestSlots>,
+    memory: MemoryBudget,
     budgets: Option<Arc<SiteBudgets>>,
     health: Arc<OriginHealth>,
     logins: Arc<Logins>,
@@ -263,11 +272,13 @@ impl OriginClient {
         Ok(Self {
             pools: Pools::new(OriginConnector::new(tls), &mark, &tasks),
             site_pools: Arc::default(),
+            find_site_purge: Arc::new(|_| 0),
             roots,
             mark,
             tasks,
             metrics,
             slots: Arc::default(),
+            memory: MemoryBudget::default(),
             budgets: None,
             health: Arc::default(),
             logins: Arc::default(),
@@ -282,6 +293,18 @@ impl OriginClient {
     #[must_use]
     pub fn with_chain_id(self, id: ChainId) -> Self {
         Self { chain_id: Some(id), ..self }
+    }
+
+    /// Makes each request take a share of the node's memory.
+    pub(crate) fn with_memory(self, memory: MemoryBudget) -> Self {
+        Self { memory, ..self }
+    }
+
+    /// Waits briefly for the memory of a request and its response.
+    async fn take_memory(&self, site: &Site) -> Result<MemoryShare> {
+        let bytes = sizes::FETCH_BYTES + sizes::FETCH_BODY_BYTES;
+        let share = self.memory.admit(MemoryUse::Fetches, site.name(), bytes).await;
+        share.ok_or_else(|| self.refuse_overloaded(OverloadCause::Memory))
     }
 
     pub(crate) fn chain_id(&self) -> Option<ChainId> {
@@ -372,7 +395,7 @@ impl OriginClient {
             }
         }
         let again = is_repeatable(&method, body.is_end_stream()).then(|| head.clone());
-        let sent = match (self.attempt(Reuse::Pooled, site, head, body).await, again) {
+        let sent = match (self.attempt(Reuse::from_head(&head), site, head, body).await, again) {
             (Err(SendFailure::Race), Some(head)) => {
                 tracing::debug!(site = site.name(), "pooled connection had been closed, retrying");
                 self.attempt(Reuse::Fresh, site, head, SendBody::new(None)).await

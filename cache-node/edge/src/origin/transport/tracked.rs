@@ -1,5 +1,5 @@
 //! Tracks the state of each origin connection: whether its close raced with a request, whether
-//! bytes arrive, and whether a response head has malformed framing.
+//! bytes arrive, whether a response head has malformed framing, and whether it is too old for reuse.
 //!
 //! Origins close idle connections, sometimes just as a request is written. That request was never
 //! read, so it can be retried. If an origin reads a request and then closes, a retry would be a
@@ -11,9 +11,10 @@
 //!   before that byte arrived.
 
 use std::io::{self, ErrorKind, IoSlice};
+use std::ops::Range;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
@@ -24,9 +25,11 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::framing::FramingScanner;
 use super::read_rate::ReadRate;
+use super::receive_queue::{READ_BYTES_MAX, ReceiveQueue};
 use super::targets::TargetDecoder;
 use crate::clock;
 use crate::idle_timer::IdleTimer;
+use crate::memory::MemoryBudget;
 use crate::socket::{Socket, chose_http2, tcp};
 
 /// Upper bound on the round-trip estimate. A slower handshake reflects local delays rather than the
@@ -34,11 +37,12 @@ use crate::socket::{Socket, chose_http2, tcp};
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(250);
 /// Allowance for the local delays that a measured handshake may include.
 const NOISE: Duration = Duration::from_millis(2);
-/// Maximum bytes per read. Data read ahead of a slow client is held in several buffers, and with
-/// hundreds of slow clients that is most of a node's memory. Fast responses are exempt.
-const READ_BYTES_MAX: usize = 32 * 1024;
 /// How long a reset may take beyond a round trip.
 const RESET_WAIT: Duration = Duration::from_millis(10);
+
+/// How long a connection takes new requests, in milliseconds. Servers that join an origin get their share
+/// after this time. Each connection draws its own limit, so that they are not all replaced at once.
+const AGE_MS: Range<u64> = 10_000..20_000;
 
 /// The observed state of one connection.
 #[derive(Debug, Default)]
@@ -46,10 +50,13 @@ pub(crate) struct ConnectionState {
     /// How long the connection's handshake took.
     pub(crate) round_trip: Duration,
     pub(crate) is_http2: bool,
+    expires_at: Option<Instant>,
     /// Whether a response head has arrived: from then on, the connection is reused.
     pub(crate) answered: AtomicBool,
     /// Whether a malformed header line about the length of a body has arrived.
     pub(crate) bad_framing: AtomicBool,
+    /// The node's budget, from the first response over HTTP/1.1 on.
+    pub(crate) memory: OnceLock<MemoryBudget>,
     /// Number of reads that returned bytes. If it is unchanged, nothing has arrived.
     reads: AtomicU64,
     /// When the first byte was written since something was last read; `None` since a read.
@@ -68,6 +75,11 @@ enum CloseKind {
 impl ConnectionState {
     pub(crate) fn reads(&self) -> u64 {
         self.reads.load(Ordering::Relaxed)
+    }
+
+    /// Whether the connection should take no further request.
+    pub(crate) fn is_expired(&self) -> bool {
+        self.expires_at.is_some_and(|at| clock::monotonic() >= at)
     }
 
     /// Whether the connection was used before, and nothing has arrived since a request was written.
@@ -119,6 +131,7 @@ pub(crate) struct TrackedConnection {
     /// Runs at the end of the stream, while a reset may follow.
     reset_wait: IdleTimer,
     rate: ReadRate,
+    queue: ReceiveQueue,
     /// An error that followed the bytes of the last read.
     late_error: Option<io::Error>,
 }
@@ -129,15 +142,33 @@ impl TrackedConnection {
     pub(crate) fn new(socket: Socket, round_trip: Duration, mark: Option<RawTargetMark>) -> Self {
         let is_http2 = chose_http2(&socket);
         let wait = (round_trip * 2 + RESET_WAIT).min(ROUND_TRIP_MAX);
+        let jitter_ms = clock::random_u64().unwrap_or(0) % (AGE_MS.end - AGE_MS.start);
+        let expires_at = Some(clock::monotonic() + Duration::from_millis(AGE_MS.start + jitter_ms));
         Self {
             socket,
-            state: Arc::new(ConnectionState { round_trip, is_http2, ..ConnectionState::default() }),
+            state: Arc::new(ConnectionState {
+                round_trip,
+                is_http2,
+                expires_at,
+                ..ConnectionState::default()
+            }),
             ends_at_proxy: false,
             heads: FramingScanner::default(),
             targets: TargetDecoder::new(mark),
             reset_wait: IdleTimer::new(wait),
             rate: ReadRate::default(),
+            queue: ReceiveQueue::default(),
             late_error: None,
+        }
+    }
+
+    /// How many bytes the next read of a response that is not fast may take.
+    fn prepare_read(&mut self) -> usize {
+        match self.state.memory.get() {
+            Some(budget) if !self.rate.is_fast => {
+                self.queue.prepare_read(tcp(&self.socket), budget.level())
+            }
+            _ => READ_BYTES_MAX,
         }
     }
 
@@ -188,15 +219,16 @@ impl AsyncRead for TrackedConnection {
     ) -> Poll<io::Result<()>> {
         let room = buf.remaining();
         let filled = buf.filled().len();
+        let bytes_max = self.prepare_read();
         // Limiting a read needs a zeroed buffer, also for each poll that finds no data.
         let read = if let Some(error) = self.late_error.take() {
             Err(error)
         } else if self.rate.is_fast {
             ready!(self.poll_read_all(cx, buf))
-        } else if room <= READ_BYTES_MAX {
+        } else if room <= bytes_max {
             ready!(Pin::new(&mut self.socket).poll_read(cx, buf))
         } else {
-            let mut part = ReadBuf::new(buf.initialize_unfilled_to(READ_BYTES_MAX));
+            let mut part = ReadBuf::new(buf.initialize_unfilled_to(bytes_max));
             let read = ready!(Pin::new(&mut self.socket).poll_read(cx, &mut part));
             let count = part.filled().len();
             buf.advance(count);
