@@ -40,6 +40,7 @@ BLOCK_BYTES = 4096
 STARVED_RUN_S = 0.005
 STARVED_STILL_S = 0.2
 FLOOD_CLIENTS = 600
+FLOOD_PATIENCE_S = 3
 
 BY_TABLE = {
     "ShoalStoreOverBudget":
@@ -372,7 +373,7 @@ def starved_node(stage):
         node.signal(signal.SIGCONT)
 
     def ask(_turn):
-        fetch(f"{node.edge}/o/100/flood-{time.monotonic_ns()}", 30)
+        fetch(f"{node.edge}/o/100/flood-{time.monotonic_ns()}", FLOOD_PATIENCE_S)
     with contextlib.ExitStack() as flood:
         for _ in range(FLOOD_CLIENTS):
             flood.enter_context(again_and_again(ask, every=0.0))

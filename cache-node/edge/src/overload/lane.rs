@@ -2,7 +2,8 @@
 //!
 //! A lane is judged once per second. It is *behind* if it is long, late, and not draining. After two
 //! such seconds it serves its newest request first, whose client is the most likely to stay for the
-//! response. Only after several more does it refuse, so a burst waits and is served.
+//! response. Only after several more does it refuse, so a burst waits and is served. It refuses sooner
+//! if most of its clients give up.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -24,6 +25,8 @@ const STANDING_WAIT_MAX: Duration = Duration::from_secs(2);
 const NEWEST_FIRST_PERIODS: u32 = 2;
 /// After so many periods of being behind, requests are refused.
 const REFUSING_PERIODS: u32 = 8;
+/// A period in which most clients have left counts as so many.
+const DESERTED_PERIODS: u32 = 4;
 /// The longest wait in a lane that refuses. A refusal without any wait would invite the next attempt.
 const REFUSING_WAIT_MAX: Duration = Duration::from_secs(1);
 /// The longest wait in any lane.
@@ -34,17 +37,26 @@ pub(super) struct WaitingLane<W> {
     kind: WorkKind,
     waiting: VecDeque<(Duration, W)>,
     period_began: Duration,
-    /// The requests that have arrived, and those that were admitted, in this period.
+    /// The requests that have arrived, were admitted, and were left by their clients in this period.
     arrived: usize,
     admitted: usize,
-    /// For how many consecutive periods the lane has been behind.
+    left: usize,
+    /// For how many periods the lane has been behind.
     periods_behind: u32,
 }
 
 impl<W> WaitingLane<W> {
     pub(super) fn new(now: Duration, kind: WorkKind) -> Self {
         let waiting = VecDeque::new();
-        Self { kind, waiting, period_began: now, arrived: 0, admitted: 0, periods_behind: 0 }
+        Self {
+            kind,
+            waiting,
+            period_began: now,
+            arrived: 0,
+            admitted: 0,
+            left: 0,
+            periods_behind: 0,
+        }
     }
 
     pub(super) fn count_waiting(&self) -> usize {
@@ -68,11 +80,15 @@ impl<W> WaitingLane<W> {
     /// Takes the next request whose client is still there.
     pub(super) fn admit_next(&mut self, has_left: fn(&W) -> bool) -> Option<W> {
         let is_newest_first = self.periods_behind >= NEWEST_FIRST_PERIODS;
-        let take =
-            || if is_newest_first { self.waiting.pop_back() } else { self.waiting.pop_front() };
-        let (_, request) = std::iter::from_fn(take).find(|(_, request)| !has_left(request))?;
-        self.admitted += 1;
-        Some(request)
+        loop {
+            let (_, request) =
+                if is_newest_first { self.waiting.pop_back() } else { self.waiting.pop_front() }?;
+            if !has_left(&request) {
+                self.admitted += 1;
+                return Some(request);
+            }
+            self.left += 1;
+        }
     }
 
     pub(super) fn is_refusing(&self) -> bool {
@@ -94,9 +110,11 @@ impl<W> WaitingLane<W> {
         ended: &mut Vec<(W, TurnOutcome)>,
     ) {
         if now >= self.period_began + JUDGED_PERIOD {
+            let before = self.waiting.len();
             self.waiting.retain(|(_, request)| !has_left(request));
-            self.periods_behind = if self.is_behind(now) { self.periods_behind + 1 } else { 0 };
-            (self.period_began, self.arrived, self.admitted) = (now, 0, 0);
+            self.left += before - self.waiting.len();
+            self.periods_behind = self.judge_period(now);
+            (self.period_began, self.arrived, self.admitted, self.left) = (now, 0, 0, 0);
         }
         let limit = match self.kind {
             WorkKind::Hit => STANDING_WAIT_MAX,
@@ -109,19 +127,30 @@ impl<W> WaitingLane<W> {
         }
     }
 
-    fn is_behind(&self, now: Duration) -> bool {
+    /// The new number of periods for which the lane has been behind.
+    fn judge_period(&self, now: Duration) -> u32 {
+        let periods = self.periods_behind;
         if self.kind == WorkKind::Hit {
-            return false;
+            return 0;
         }
         if self.is_refusing() {
-            return self.waiting.len() > RECOVERED_REQUESTS_MAX;
+            return if self.waiting.len() > RECOVERED_REQUESTS_MAX { periods } else { 0 };
+        }
+        if self.left >= BEHIND_REQUESTS_MIN.max(self.admitted) {
+            return periods + DESERTED_PERIODS;
         }
         let is_growing = self.arrived > self.admitted + self.admitted / 8;
         let is_draining = self.arrived < self.admitted / 2;
         let limit = if is_growing { GROWING_WAIT_MAX } else { STANDING_WAIT_MAX };
-        self.waiting.len() >= BEHIND_REQUESTS_MIN
-            && self.find_longest_wait(now) >= limit
-            && !is_draining
+        if self.waiting.len() < BEHIND_REQUESTS_MIN {
+            0
+        } else if is_draining {
+            periods
+        } else if self.find_longest_wait(now) >= limit {
+            periods + 1
+        } else {
+            periods.saturating_sub(1)
+        }
     }
 
     fn outcome_without_turn(&self) -> TurnOutcome {

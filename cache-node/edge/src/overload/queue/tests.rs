@@ -1,5 +1,8 @@
 //! Runs the queue against simulated clients, on a node that has 100 turns per second.
 
+use std::cell::Cell;
+use std::rc::Rc;
+
 use super::*;
 
 const ROUND: Duration = Duration::from_millis(10);
@@ -9,7 +12,7 @@ const QUIET: LaneKey = (2, WorkKind::Fetch);
 struct SimulatedRequest {
     lane: LaneKey,
     round: u32,
-    has_left: bool,
+    has_left: Rc<Cell<bool>>,
 }
 
 struct SimulatedNode {
@@ -21,15 +24,19 @@ struct SimulatedNode {
 
 impl SimulatedNode {
     fn new() -> Self {
-        Self { queue: AdmissionQueue::new(|it| it.has_left), round: 0, ended: Vec::new() }
+        Self { queue: AdmissionQueue::new(|it| it.has_left.get()), round: 0, ended: Vec::new() }
     }
 
-    fn send(&mut self, lane: LaneKey, count: usize) {
+    /// Returns the flag that makes these clients leave.
+    fn send(&mut self, lane: LaneKey, count: usize) -> Rc<Cell<bool>> {
+        let has_left = Rc::default();
         for _ in 0..count {
-            let request = SimulatedRequest { lane, round: self.round, has_left: false };
+            let request =
+                SimulatedRequest { lane, round: self.round, has_left: Rc::clone(&has_left) };
             let decided = self.queue.push(lane, request);
             self.ended.extend(decided.map(|outcome| (lane, outcome, Duration::ZERO)));
         }
+        has_left
     }
 
     /// Returns how many requests have ended.
@@ -123,10 +130,20 @@ fn hits_wait_for_a_bounded_time_and_are_never_refused() {
 #[test]
 fn a_request_whose_client_has_left_takes_no_turn() {
     let mut node = SimulatedNode::new();
-    for _ in 0..50 {
-        node.queue.push(FLOODED, SimulatedRequest { lane: QUIET, round: 0, has_left: true });
-    }
+    node.send(FLOODED, 50).set(true);
     node.send(FLOODED, 1);
     node.run_round(ROUND);
     assert_eq!(node.ended, [(FLOODED, TurnOutcome::Admitted, ROUND)]);
+}
+
+#[test]
+fn clients_that_give_up_together_and_return_are_refused() {
+    let mut node = SimulatedNode::new();
+    let mut wave = node.send(FLOODED, 1_000);
+    for _ in 0..3 {
+        node.flood(FLOODED, 0, 3);
+        wave.set(true);
+        wave = node.send(FLOODED, 1_000);
+    }
+    assert!(!node.list_waits(FLOODED, TurnOutcome::Refused).is_empty());
 }
