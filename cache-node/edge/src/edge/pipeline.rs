@@ -364,7 +364,7 @@ async fn answer(
     let headers = reply.response.headers();
     let has_false_lifetime =
         web_files::is_stand_in(&request.site, &request.target, status.as_u16(), headers)
-            && request.site.response_headers.set_lifetime();
+            && web_files::has_browser_lifetime(&request.site);
     if has_false_lifetime || (reply.stale.is_some() && request.policy.digest.is_none()) {
         downstream::mark_stale(&request.site, reply.response.headers_mut());
     }

@@ -2,7 +2,8 @@
 //! each deployment replaces them: open pages then request files that the new servers lack, and new pages
 //! request files that the old servers lack.
 //!
-//! A server that lacks a file answers with a *stand-in*: an HTML page, a redirect, 404 or 410.
+//! A server that lacks a file answers with a *stand-in*: an HTML page, a redirect, 404 or 410. A bucket that
+//! may not be listed answers 403 in XML.
 //!
 //! Invariant: no setting of a site gives a stand-in a lifetime.
 //!
@@ -13,6 +14,7 @@ use http::StatusCode;
 use shoal_proto::ObjectHead;
 
 use super::audience::has_site_lifetime;
+use super::file_types::is_code;
 use super::freshness::freshness;
 use super::parts;
 use super::response_facts::ResponseFacts;
@@ -27,8 +29,8 @@ const KEPT_S: u64 = 86_400;
 const KEPT_BYTES_MAX: u64 = 32 << 20;
 const EXTENSIONS: [&str; 10] =
     ["cjs", "css", "eot", "js", "mjs", "otf", "ttf", "wasm", "woff", "woff2"];
-/// Parts of the media types of web files. Many servers know no type for fonts.
-const TYPE_PARTS: [&str; 5] = ["script", "css", "font", "wasm", "octet-stream"];
+/// What servers send for a font whose type they do not know.
+const UNKNOWN_TYPES: [&str; 2] = ["application/octet-stream", "binary/octet-stream"];
 
 /// Whether a target names a web file. Private content and the packages of an index, such as `chart.js`, do not.
 pub fn is_web_file(site: &Site, target: &str) -> bool {
@@ -44,6 +46,7 @@ pub fn replaces_file(status: u16, headers: &impl HeaderLookup) -> bool {
     match status {
         200..=299 => headers.is_html(),
         301..=303 | 307 | 308 | 404 | 410 => true,
+        403 => headers.has_type_prefix("application/xml"),
         _ => false,
     }
 }
@@ -60,6 +63,11 @@ pub fn may_store_stand_in(site: &Site, response: ResponseFacts<'_>) -> bool {
         && is_ever_fresh(&freshness(response.headers, response.times, &rules))
 }
 
+/// Whether the site would tell browsers to keep a stand-in.
+pub fn has_browser_lifetime(site: &Site) -> bool {
+    site.response_headers.set_lifetime() || site.browser_ttl.pages_s > Some(0)
+}
+
 /// Whether the files that a deployment at this Unix time has replaced are still kept.
 pub fn is_recent(deployed_at_s: u64, now_ms: u64) -> bool {
     now_ms / 1_000 < deployed_at_s.saturating_add(KEPT_S)
@@ -67,11 +75,9 @@ pub fn is_recent(deployed_at_s: u64, now_ms: u64) -> bool {
 
 /// Whether a stored response outlasts a deployment at this Unix time. It has no URL, so its type decides.
 pub fn is_kept(head: &ObjectHead, deployed_at_s: u64, now_ms: u64) -> bool {
-    let kind = head.value("content-type").unwrap_or_default();
-    let kind = String::from_utf8_lossy(kind).to_ascii_lowercase();
     head.status == StatusCode::OK
         && is_recent(deployed_at_s, now_ms)
-        && TYPE_PARTS.iter().any(|part| kind.contains(part))
+        && (is_code(head) || UNKNOWN_TYPES.iter().any(|kind| head.has_type_prefix(kind)))
         && head.length.is_none_or(|length| length <= KEPT_BYTES_MAX)
         && parts::total(head).is_none()
 }
@@ -106,6 +112,7 @@ mod tests {
                 assert!(!is_stand_in(&site, target, status, headers), "{target} {status}");
             }
         }
+        assert!(is_stand_in(&site, "/a.js", 403, &headers("content-type: application/xml")));
         for target in ["/", "/js", "/a.js/", "/a.js/b", "/a?b.js", "/a.json"] {
             assert!(!is_web_file(&site, target), "{target}");
         }

@@ -6,7 +6,7 @@ use crate::generate::ScenarioRng;
 
 /// The settings by which a site gives lifetimes.
 const LIFETIME_KEYS: [&str; 3] = ["default_s", "forced_s", "min_s"];
-const STAND_IN_STATUSES: [u16; 6] = [200, 200, 301, 302, 404, 410];
+const STAND_IN_STATUSES: [u16; 7] = [200, 200, 301, 302, 403, 404, 410];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SiteFile {
@@ -96,7 +96,7 @@ impl DeploymentPlan {
 
     pub(super) fn to_site(&self) -> Value {
         json!({
-            "ttl": { self.lifetime_key: 3_600, "negative_s": { "404": 3_600, "410": 3_600 } },
+            "ttl": { self.lifetime_key: 3_600, "negative_s": { "4xx": 3_600 } },
             "request_headers": { "set": { "origin": "http://pages.test" } },
             "response_headers": { "set": { "cache-control": "max-age=3600" } },
         })

@@ -88,6 +88,9 @@ fn answer(plan: &DeploymentPlan, version: usize, request: &WireRequest) -> (Wire
     if stand_in.is_redirect() {
         stand_in.headers.set("location", "/");
     }
+    if stand_in.status == 403 {
+        stand_in.headers.set("content-type", "application/xml");
+    }
     if plan.is_stand_in_cacheable {
         stand_in.headers.set("cache-control", "max-age=3600");
     }
