@@ -362,9 +362,10 @@ async fn answer(
         campaigns::restore_parameters(&request.site, url, status, reply.response.headers_mut());
     }
     let headers = reply.response.headers();
-    let has_false_lifetime =
-        web_files::is_stand_in(&request.site, &request.target, status.as_u16(), headers)
-            && web_files::has_browser_lifetime(&request.site);
+    // The filters give errors no lifetime.
+    let has_false_lifetime = status < StatusCode::BAD_REQUEST
+        && web_files::is_stand_in(&request.site, &request.target, status.as_u16(), headers)
+        && web_files::has_browser_lifetime(&request.site);
     if has_false_lifetime || (reply.stale.is_some() && request.policy.digest.is_none()) {
         downstream::mark_stale(&request.site, reply.response.headers_mut());
     }
