@@ -12,8 +12,10 @@ use crate::memory::MemoryLevel;
 /// Maximum bytes per read. Data read ahead of a slow client is held in several buffers, and with
 /// hundreds of slow clients that is most of a node's memory. Fast responses are exempt.
 pub(crate) const READ_BYTES_MAX: usize = 32 * 1024;
-/// The same while memory is short. hyper doubles its buffer after a read that fills it.
-const SHORT_READ_BYTES_MAX: usize = 16 * 1024 - 1;
+/// The same while the budget is half full, and nearly full. hyper doubles its buffer after a read that
+/// fills it.
+const SHORT_READ_BYTES_MAX: usize = READ_BYTES_MAX - 1;
+const LEAST_READ_BYTES_MAX: usize = READ_BYTES_MAX / 2 - 1;
 /// A reader lags if this many bytes wait for it.
 const LAG_BYTES: u64 = 32 * 1024;
 /// The sizes of the socket's buffer. The kernel doubles them for its overhead.
@@ -38,6 +40,10 @@ impl ReceiveQueue {
             // It fails only for a closed socket, which the read reports.
             drop(SockRef::from(tcp).set_recv_buffer_size(bytes));
         }
-        if is_short { SHORT_READ_BYTES_MAX } else { READ_BYTES_MAX }
+        match (is_short, level.has_room()) {
+            (false, _) => READ_BYTES_MAX,
+            (true, true) => SHORT_READ_BYTES_MAX,
+            (true, false) => LEAST_READ_BYTES_MAX,
+        }
     }
 }

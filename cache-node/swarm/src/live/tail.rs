@@ -22,7 +22,7 @@ use crate::store::{ChunkBuffer, SpilledChunk};
 /// copy. Readers share a complete chunk of up to this size.
 const TAIL_COPY_BYTES_MAX: usize = 64 * 1024;
 /// The bytes of a tail that the share of its fetch covers. From this size on, it is an extra or spilled.
-const TAIL_BYTES_MAX: usize = 24 * 1024;
+const TAIL_BYTES_MAX: usize = 40 * 1024;
 
 pub(super) const SPILL_LOST: &str = "the disk has lost the start of a chunk";
 

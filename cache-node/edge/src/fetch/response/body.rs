@@ -14,6 +14,9 @@ use crate::fetch::request::types::{BodyError, BodyStream};
 use crate::memory::TransferPace;
 use crate::store::{ReadPosition, Slices};
 
+/// The least pace of a reader that has caught up with its fill, and so is not limited by its client.
+const CAUGHT_UP_BYTES: u64 = 64 * 1024;
+
 /// Streams the bytes `range` of a growing object as they arrive; all of them for `None`.
 pub(crate) fn stream_growing(live: Arc<Live>, range: Option<Range<u64>>) -> BodyStream {
     let range = range.unwrap_or(0..u64::MAX);
@@ -33,6 +36,7 @@ pub(crate) fn stream_growing(live: Arc<Live>, range: Option<Range<u64>>) -> Body
         slices,
         pace,
         sent_bytes: 0,
+        is_caught_up: false,
         live,
         _reading: reading,
     };
@@ -52,6 +56,8 @@ struct GrowingReader {
     pace: TransferPace,
     /// The last piece, which counts for the pace once the client wants the next.
     sent_bytes: u64,
+    /// Whether it has waited for the fill since the last piece.
+    is_caught_up: bool,
 }
 
 impl GrowingReader {
@@ -71,6 +77,7 @@ impl GrowingReader {
             if let Some(bytes) = self.read_available().await? {
                 self.offset += bytes.len() as u64;
                 self.sent_bytes = bytes.len() as u64;
+                self.is_caught_up = false;
                 return Ok(Some(bytes));
             }
             match end {
@@ -80,6 +87,7 @@ impl GrowingReader {
                 Some(LiveEnd::Failed(reason)) => return Err(BodyError::Broken(reason)),
                 None => {}
             }
+            self.is_caught_up = true;
             if self.watched.changed().await.is_err() {
                 return Err(BodyError::new("the fill was abandoned"));
             }
@@ -92,7 +100,9 @@ impl GrowingReader {
         let from = (self.offset % size) as usize;
         let wanted = self.offset..self.end;
         self.position.advance(index);
-        let bytes_max = self.live.memory_budget().level().piece_bytes(self.pace.bytes());
+        let paced_bytes =
+            self.pace.bytes().max(if self.is_caught_up { CAUGHT_UP_BYTES } else { 0 });
+        let bytes_max = self.live.memory_budget().level().piece_bytes(paced_bytes);
         if self.live.has_chunk(index) {
             let data = self.live.read_slice(index, from, bytes_max, &mut self.slices).await;
             let data = data.map_err(BodyError::new)?;
