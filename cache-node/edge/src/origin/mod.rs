@@ -89,7 +89,8 @@ use routing::health::OriginHealth;
 use slots::RequestSlots;
 use transport::bound_login::has_bound_login;
 use transport::connect::{self, OriginConnector};
-use transport::{http1, http2};
+use transport::http2;
+use transport::unfinished_upload::box_response;
 
 /// Idle timeout of pooled connections, in milliseconds. Shorter than the 5 s after which common
 /// servers close them.
@@ -403,7 +404,7 @@ impl OriginClient {
             }
             (sent, _) => sent,
         };
-        check(sent.map_err(fail)?.map(http1::box_body))
+        check(box_response(sent.map_err(fail)?))
     }
 }
 

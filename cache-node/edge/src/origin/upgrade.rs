@@ -14,7 +14,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use super::message::body::{BodyResources, SendBody};
 use super::message::head::{self, Reuse};
 use super::message::response;
-use super::transport::http1;
+use super::transport::unfinished_upload::box_response;
 use super::{Destination, OriginClient, OriginRequest, OriginResponse, Result, timeout};
 use crate::clock;
 use crate::text::error_chain;
@@ -80,7 +80,7 @@ impl OriginClient {
         self.health.record_success(clock::monotonic(), destination);
         self.metrics.for_site(site.label()).count_response(answered.status().as_u16());
         if answered.status() != StatusCode::SWITCHING_PROTOCOLS {
-            let checked = response::check(answered.map(http1::box_body), &request.method);
+            let checked = response::check(box_response(answered), &request.method);
             let metrics = self.metrics.for_site(site.label());
             let held = BodyResources { metrics, slot, upload: Default::default(), _span: None };
             return Ok(UpgradeOutcome::Declined(

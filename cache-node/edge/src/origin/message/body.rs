@@ -222,6 +222,8 @@ pub(crate) struct SendBody {
     left: Option<u64>,
     trailers: Trailers,
     pub(crate) progress: UploadProgress,
+    /// Tells whether a connection still holds this value; `None` without a body.
+    pub(crate) presence: Option<Arc<()>>,
     /// What was sent, and how many more bytes are kept; `None` if the body cannot be sent again.
     kept: Option<(Vec<Bytes>, usize)>,
 }
@@ -231,7 +233,8 @@ impl SendBody {
     pub(crate) fn new(body: Option<RequestBody>) -> Self {
         match body {
             Some(RequestBody { length, stream, trailers }) => {
-                Self { stream: Some(stream), left: length, trailers, ..Self::default() }
+                let presence = Some(Arc::default());
+                Self { stream: Some(stream), left: length, trailers, presence, ..Self::default() }
             }
             None => Self { left: Some(0), ..Self::default() },
         }

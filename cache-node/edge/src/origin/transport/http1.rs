@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use http::header::PROXY_AUTHORIZATION;
 use http::{Request, Response};
-use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper_util::client::legacy::connect::{CaptureConnection, capture_connection};
 use hyper_util::client::legacy::{Builder, Client};
@@ -22,8 +21,9 @@ use super::bound_login::{ClientConnectionId, has_bound_login, has_ntlm_challenge
 use super::connect::{ConnectionExecutor, OriginConnector};
 use super::proxy;
 use super::tracked::ConnectionState;
+use super::unfinished_upload::RunningUpload;
 use crate::generations::Generations;
-use crate::origin::message::body::{ReceivedBody, SendBody};
+use crate::origin::message::body::SendBody;
 use crate::origin::message::failure::{SendFailure, sleep_in_steps, wait_for_head};
 use crate::origin::message::head::Reuse;
 use crate::origin::{IDLE_MS, OriginClient};
@@ -113,6 +113,7 @@ impl OriginClient {
         let handshake = sender.map(|sender| pools.http1.take_handshake(sender));
         let client = handshake.as_deref().unwrap_or(client);
         let progress = body.progress.clone();
+        let upload = body.presence.as_ref().map(Arc::downgrade);
         let mut request = head.map(|()| body);
         let mut captured = capture_connection(&mut request);
         let mut response_future = std::pin::pin!(client.request(request));
@@ -128,7 +129,7 @@ impl OriginClient {
             None => wait_for_head(response_future, &progress, site.first_byte_timeout).await,
             answered => answered,
         };
-        let answered = answered.ok_or(SendFailure::HeadTimeout)?;
+        let mut answered = answered.ok_or(SendFailure::HeadTimeout)?;
         if let (Some(sender), Ok(response)) = (sender, &answered)
             && has_ntlm_challenge(response.status(), response.headers())
         {
@@ -136,6 +137,11 @@ impl OriginClient {
         }
         let facts = inspect_connection(&captured);
         facts.memory.get_or_init(|| self.memory.clone());
+        if let (Some(body), Ok(response)) = (upload, &mut answered) {
+            response
+                .extensions_mut()
+                .insert(RunningUpload { connection: Arc::clone(&facts), body });
+        }
         facts.answered.fetch_or(answered.is_ok(), Ordering::Relaxed);
         if let (Some(proxy), Ok(response)) = (proxy, &answered) {
             proxy::check_response(proxy, response.status(), response.headers())
@@ -163,9 +169,4 @@ fn inspect_connection(captured: &CaptureConnection) -> Arc<ConnectionState> {
         connected.poison();
     }
     state
-}
-
-/// Converts a hyper body into the protocol-independent body type.
-pub(crate) fn box_body(incoming: Incoming) -> ReceivedBody {
-    incoming.map_err(Into::into).boxed_unsync()
 }

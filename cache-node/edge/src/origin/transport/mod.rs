@@ -7,6 +7,7 @@
 //! | `connect` | opens TCP and TLS connections |
 //! | `proxy` | tunnels through an egress proxy |
 //! | `bound_login` | recognises logins that authenticate a connection |
+//! | `unfinished_upload` | ends a connection whose response is abandoned during its upload |
 //! | `tracked` | a connection, and what is known about it |
 //! | `framing` | detects malformed header lines |
 //! | `read_rate` | recognises responses that deserve large reads |
@@ -21,3 +22,4 @@ pub(super) mod proxy;
 mod read_rate;
 pub(super) mod targets;
 pub(super) mod tracked;
+pub(super) mod unfinished_upload;

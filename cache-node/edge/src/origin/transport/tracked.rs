@@ -18,6 +18,7 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
+use futures::task::AtomicWaker;
 use hyper_util::client::legacy::connect::{Connected, Connection};
 use parking_lot::Mutex;
 use shoal_http::uri::raw_target::RawTargetMark;
@@ -57,6 +58,9 @@ pub(crate) struct ConnectionState {
     pub(crate) bad_framing: AtomicBool,
     /// The node's budget, from the first response over HTTP/1.1 on.
     pub(crate) memory: OnceLock<MemoryBudget>,
+    is_aborted: AtomicBool,
+    /// Wakes a write that waits for the origin.
+    writer: AtomicWaker,
     /// Number of reads that returned bytes. If it is unchanged, nothing has arrived.
     reads: AtomicU64,
     /// When the first byte was written since something was last read; `None` since a read.
@@ -73,6 +77,23 @@ enum CloseKind {
 }
 
 impl ConnectionState {
+    /// Makes every write fail that has to wait, which ends the connection.
+    pub(super) fn abort_writes(&self) {
+        self.is_aborted.store(true, Ordering::SeqCst);
+        self.writer.wake();
+    }
+
+    /// Passes the result of a write through, unless it waits and the connection is aborted.
+    fn check_abort<T>(&self, polled: Poll<io::Result<T>>, cx: &Context<'_>) -> Poll<io::Result<T>> {
+        if polled.is_pending() {
+            self.writer.register(cx.waker());
+            if self.is_aborted.load(Ordering::SeqCst) {
+                return Poll::Ready(Err(ErrorKind::ConnectionAborted.into()));
+            }
+        }
+        polled
+    }
+
     pub(crate) fn reads(&self) -> u64 {
         self.reads.load(Ordering::Relaxed)
     }
@@ -270,7 +291,8 @@ impl AsyncWrite for TrackedConnection {
         let this = &mut *self;
         this.rate = ReadRate::default();
         this.heads.on_write(bufs.iter().find(|buf| !buf.is_empty()).map_or(&[], |buf| buf));
-        let written = ready!(this.targets.poll_write(&mut this.socket, cx, bufs));
+        let polled = this.targets.poll_write(&mut this.socket, cx, bufs);
+        let written = ready!(this.state.check_abort(polled, cx));
         this.state.first_write_at.lock().get_or_insert_with(clock::monotonic);
         Poll::Ready(written.inspect_err(|error| this.state.record_error(error)))
     }
@@ -282,7 +304,8 @@ impl AsyncWrite for TrackedConnection {
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = &mut *self;
         ready!(this.targets.poll_target(&mut this.socket, cx))?;
-        Pin::new(&mut this.socket).poll_flush(cx)
+        let polled = Pin::new(&mut this.socket).poll_flush(cx);
+        this.state.check_abort(polled, cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
