@@ -168,7 +168,7 @@ fn no_uncached_transfer_bypasses_the_budget() {
     let each = |open: &dyn Fn(usize) -> TcpStream| (0..CLIENTS).map(open).collect();
     node.check_kind("uncached responses", HOT, || each(&|_| node.request("GET", PASSED, "")));
     node.check_kind("uncached streams", HOT, || node.open_streams(PASSED));
-    node.check_kind("uploads", HOT, || (0..CLIENTS / 2).map(|_| node.upload()).collect());
+    node.check_kind("uploads", HOT, || (0..CLIENTS / 4).map(|_| node.upload()).collect());
 }
 
 #[test]

@@ -24,7 +24,7 @@ pub const REQUEST_BYTES: u64 = 10 * KIB + PIECE_BYTES_MIN as u64;
 /// A request that waits for its share.
 pub const WAITING_BYTES: u64 = 8 * KIB;
 /// The most that the body of a request adds: the buffers of two connections.
-pub const UPLOAD_BYTES: u64 = 192 * KIB;
+pub const UPLOAD_BYTES: u64 = 512 * KIB;
 /// A flight, also while it waits for a source.
 pub const FLIGHT_BYTES: u64 = 32 * KIB;
 /// An open request to an origin, without the body of its response.
