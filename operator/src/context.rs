@@ -200,6 +200,8 @@ pub struct Context {
     pub admin_port: u16,
     /// Properties of the Kubernetes cluster that affect members' pods.
     pub platform: Platform,
+    /// The domain of the Kubernetes cluster's DNS, if it is known.
+    pub dns_domain: Option<String>,
     /// CachePins, and the pins of clusters.
     pub pins: PinCache,
     /// The pods of pools.
@@ -232,6 +234,7 @@ impl Context {
             metrics,
             admin_port,
             platform,
+            dns_domain: None,
             pins: PinCache::default(),
             pods: PodCache::default(),
             machines: MachineCache::default(),

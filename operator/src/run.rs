@@ -139,6 +139,7 @@ pub async fn run(mut options: OperatorOptions) -> Result<(), RunError> {
         let identity = identity.clone();
         let mut context = Context::new(client.clone(), metrics.clone(), port, platform, identity);
         context.workloads = WorkloadCache::start(&tasks, &client, options.pin_namespaces.clone());
+        context.dns_domain = crate::reconcile::publication::read_dns_domain();
         let context = Arc::new(context);
         if let Some(timeout_s) = options.startup_taint_timeout {
             tasks.spawn_until_stopped(

@@ -97,7 +97,7 @@ pub enum Family {
     IPv6,
 }
 
-/// An Ingress, called `POOL-edge`, with the hosts of all CacheSites of the cluster.
+/// An Ingress, called `POOL-edge`, with the published hosts of the cluster's CacheSites.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PoolIngress {
@@ -108,7 +108,8 @@ pub struct PoolIngress {
     /// Annotations, such as those for cert-manager.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
-    /// The Secret with the certificate for all hosts. Without one, the Ingress only has plain HTTP.
+    /// The Secret with the certificate for the sites that name none. Without one, those only have plain
+    /// HTTP.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub tls_secret_name: Option<String>,

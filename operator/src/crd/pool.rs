@@ -107,10 +107,10 @@ pub struct CachePoolSpec {
     /// A service for clients with only the nodes of this pool, in addition to the cluster's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service: Option<PoolService>,
-    /// An Ingress to this pool with the hosts of all sites.
+    /// An Ingress to this pool with the sites' published hosts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ingress: Option<PoolIngress>,
-    /// The Gateways that route the hosts of all sites to this pool.
+    /// The Gateways that route the sites' published hosts to this pool.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8))]
     pub gateways: Vec<GatewayRef>,
@@ -130,6 +130,11 @@ pub struct CachePoolSpec {
 }
 
 impl CachePoolSpec {
+    /// Whether the pool has an Ingress or HTTPRoutes.
+    pub fn has_routes(&self) -> bool {
+        self.ingress.is_some() || !self.gateways.is_empty()
+    }
+
     /// Whether a DaemonSet creates the pods.
     pub fn has_daemon_set(&self) -> bool {
         self.per_machine && self.storage.r#type == StorageType::Ephemeral

@@ -53,6 +53,12 @@ pub struct CacheSiteSpec {
     /// The site's `origin`; `None` if the preset fills it in.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub origin: Option<String>,
+    /// Whether the pools' Ingresses and routes list its hosts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub publish: Option<bool>,
+    /// The Secret with its certificate for the pools' Ingresses.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub certificate: Option<String>,
     /// All other fields, as written. They are not parsed, because that would add defaults, which
     /// override a preset.
     #[serde(flatten)]
@@ -137,7 +143,7 @@ pub struct SiteStatus {
     /// Nodes that do not serve it yet.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub waiting_for: Vec<String>,
-    /// Ready, OriginResolves.
+    /// Ready, OriginResolves, Published.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "super::common::conditions")]
     pub conditions: Vec<Condition>,

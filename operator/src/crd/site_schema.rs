@@ -40,6 +40,9 @@ impl JsonSchema for CacheSiteSpec {
             }
         }
         add_camel_case(&mut fields);
+        for (field, schema) in kubernetes_fields() {
+            fields[field] = schema;
+        }
         fields["clusterRef"] = generator.subschema_for::<SiteClusterRef>().to_value();
         fields["clusterRef"]["description"] = "The cluster. It cannot change.".into();
         json_schema!({
@@ -59,6 +62,26 @@ impl JsonSchema for CacheSiteSpec {
             }],
         })
     }
+}
+
+/// The fields that only the operator reads, except `clusterRef`. Each is one word, so that it has one
+/// spelling.
+fn kubernetes_fields() -> Vec<(&'static str, Value)> {
+    let name = |description: &str| {
+        json!({
+            "type": "string", "nullable": true, "maxLength": 253,
+            "pattern": "^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$", "description": description,
+        })
+    };
+    let publish = "Whether the pools' Ingresses and routes list the site's hosts. By default they \
+        list all except short names of Services, such as `cdn`, which need `true`. They never list \
+        names under `.svc`.";
+    let certificate = "The Secret with the certificate that the pools' Ingresses show for the site's \
+        hosts, instead of their `tlsSecretName`. Only for sites in the cluster's namespace.";
+    vec![
+        ("publish", json!({ "type": "boolean", "nullable": true, "description": publish })),
+        ("certificate", name(certificate)),
+    ]
 }
 
 /// Further checks of the fields that the operator itself reads. CEL rules need bounded lengths.
@@ -193,7 +216,10 @@ mod tests {
         let crd = json!(CacheSite::crd());
         let root = &crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
         let mut spec = root["properties"]["spec"].clone();
-        spec["properties"].as_object_mut().unwrap().remove("clusterRef").unwrap();
+        for field in kubernetes_fields().into_iter().map(|it| it.0).chain(["clusterRef"]) {
+            assert!(site_schema()["properties"][field].is_null(), "{field} hides a site's key");
+            spec["properties"].as_object_mut().unwrap().remove(field).unwrap();
+        }
         let mut pending = vec![(Vec::new(), spec)];
         let mut found = Vec::new();
         while let Some((path, schema)) = pending.pop() {

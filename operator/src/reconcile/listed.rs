@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace};
 use kube::api::{ApiResource, DynamicObject, ListParams};
-use kube::core::{Selector, SelectorExt};
+use kube::core::{DeserializeGuard, Selector, SelectorExt};
 use kube::{Api, ResourceExt};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -125,6 +125,23 @@ impl<'a> SiteList<'a> {
         Ok(found)
     }
 
+    /// The readable CacheSites of the cluster's namespace, and of the namespaces of listed sites.
+    pub(super) async fn list_objects(&self) -> Result<Vec<CacheSite>> {
+        let own = names::namespace(self.cluster);
+        let spaces = self.list.values().map(|listed| listed.effective_namespace(&own));
+        let ours = format!("spec.clusterRef.name={}", self.cluster.name_any());
+        let ours = ListParams::default().fields(&ours);
+        let mut found = Vec::new();
+        for space in spaces.chain([own.as_str()]).collect::<BTreeSet<_>>() {
+            let api: Api<DeserializeGuard<CacheSite>> =
+                Api::namespaced(self.context.client.clone(), space);
+            let sites = api.list(&ours).await.during("list CacheSites")?;
+            let readable = sites.into_iter().filter_map(|site| site.0.ok());
+            found.extend(readable.filter(|site| cluster_ref(site).0 == own));
+        }
+        Ok(found)
+    }
+
     /// The CacheSite of a listed site.
     pub(super) async fn object(
         &self,
@@ -168,7 +185,10 @@ impl<'a> SiteList<'a> {
             )));
         }
         // The site could send the cluster's credentials and client certificates to any origin.
-        let fields = site.spec.fields_with_secrets().join(" and ");
+        // With cert-manager, an Ingress would overwrite whichever Secret it names.
+        let mut fields = site.spec.fields_with_secrets();
+        fields.extend(site.spec.certificate.as_ref().map(|_| "certificate".to_owned()));
+        let fields = fields.join(" and ");
         Ok((own != space && !fields.is_empty()).then(|| {
             format!(
                 "only sites in the cluster's namespace {space} may use its secrets: remove {fields}"

@@ -16,6 +16,7 @@
 //! | `startup_taints` | removes the startup taint of Kubernetes nodes |
 //! | `pool` | CachePool |
 //! | `front` | services, Ingresses and routes of pools |
+//! | `publication` | which hosts those list, and what a CacheSite reports about that |
 //! | `nodes` | carries out the steps of a pool's plan |
 //! | `renewals` | which certificates of a pool's nodes are read |
 //! | `machines` | the DaemonSet and the Kubernetes nodes of a pool with `perMachine` |
@@ -55,6 +56,7 @@ mod parts;
 pub mod pin;
 pub mod pin_list;
 pub mod pool;
+pub mod publication;
 pub mod renewals;
 pub mod run;
 mod scaling;

@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::listed::{self, HostClaim, ListedSite, SiteList};
-use super::{call_nodes, get_cluster, takeover};
+use super::{call_nodes, get_cluster, publication, takeover};
 use crate::clock::unix_s;
 use crate::context::{Context, Error, KubeResultExt, Result};
 use crate::control::documents::{PutSiteResponse, StoredSite};
@@ -76,7 +76,16 @@ pub async fn reconcile(site: Arc<CacheSite>, context: Arc<Context>) -> Result<Ac
             (status, condition_update("Ready", false, reason, remedy), BUSY_WAIT)
         }
     };
-    let all = vec![ready, check_origin_dns(site).await];
+    let mut all = vec![ready];
+    let (namespace, cluster) = listed::cluster_ref(site);
+    if let Some(cluster) = get_cluster(context, &namespace, cluster).await? {
+        let sites = SiteList::read(context, &cluster).await?;
+        let name = listed::name_in_cluster(site);
+        if let Some(served) = sites.list.get(&name).filter(|entry| !entry.hosts.is_empty()) {
+            all.push(publication::report(&sites, site, &served.hosts).await);
+        }
+    }
+    all.push(check_origin_dns(site).await);
     status.conditions = status::conditions(&before.conditions, unix_s(), generation, all);
     context.write_status(site, &status).await.during("write a site's status")?;
     Ok(Action::requeue(wait))

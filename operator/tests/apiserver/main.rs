@@ -33,4 +33,5 @@ mod rules;
 mod runs;
 mod site_schema;
 mod volumes;
+mod web_sites;
 mod zones;

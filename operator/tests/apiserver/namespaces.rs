@@ -79,6 +79,12 @@ async fn sites_of_other_namespaces_are_served_if_the_cluster_allows_them() {
         wait_for_ready_reason(&fixture, reason).await;
     }
 
+    for (secret, reason) in [(json!("demo-shared"), "NotAllowed"), (json!(null), "Served")] {
+        let patch = Patch::Merge(json!({ "spec": { "certificate": secret } }));
+        sites.patch("docs", &PatchParams::default(), &patch).await.unwrap();
+        wait_for_ready_reason(&fixture, reason).await;
+    }
+
     the_older_site_has_the_host(&fixture).await;
     presets_bring_their_hosts(&fixture).await;
     fixture.patch_cluster(json!({ "allowedSites": null })).await;
@@ -138,7 +144,8 @@ async fn the_older_site_has_the_host(fixture: &OperatorFixture) {
     .await;
 }
 
-/// The Ingress includes the hosts that members derive from a preset, but no IP addresses.
+/// The Ingress includes the hosts that members derive from a preset, but neither short names nor IP
+/// addresses.
 async fn presets_bring_their_hosts(fixture: &OperatorFixture) {
     let preset = with_cluster_ref(json!({ "preset": "pypi" }));
     fixture.create::<CacheSite>(object(SPACE, "CacheSite", "python", preset)).await;
@@ -149,7 +156,7 @@ async fn presets_bring_their_hosts(fixture: &OperatorFixture) {
         fixture.touch().await;
         let rules = fixture.api::<Ingress>().get_opt("edge-edge").await.unwrap()?.spec?.rules?;
         let hosts: Vec<_> = rules.into_iter().filter_map(|rule| rule.host).collect();
-        (hosts == ["docs.test", "python", "upstream.test", "young.test"]).then_some(())
+        (hosts == ["docs.test", "upstream.test", "young.test"]).then_some(())
     })
     .await;
 }

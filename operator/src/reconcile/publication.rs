@@ -1,0 +1,323 @@
+//! Decides which hosts the pools' Ingresses and routes list, and reports that in each CacheSite.
+//!
+//! Invariants: only a CacheSite that exists publishes a host, so deleting one never publishes it. No
+//! name of the Kubernetes cluster's own DNS is listed: a proxy would accept it as anybody's `Host`.
+//!
+//! Decided: a wildcard stays published even if it covers a withheld host, and that host's site reports
+//! it. Otherwise any new site could take the wildcard's site off the internet.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use kube::ResourceExt;
+use kube::api::ListParams;
+use kube::runtime::events::EventType;
+use serde_json::{Value, json};
+use shoal_base::health::format_names;
+use shoal_http::config::ownership::find_owner;
+
+use super::listed::{self, SiteList, SitesByName};
+use crate::context::{Context, KubeResultExt, Result};
+use crate::crd::front::ServiceType;
+use crate::crd::{CacheCluster, CachePool, CacheSite};
+use crate::resources::front::PublishedHosts;
+use crate::resources::names;
+use crate::status::{ConditionUpdate, condition_update};
+
+const CONDITION: &str = "Published";
+/// The names under these domains belong to the Kubernetes cluster, whatever its own domain is.
+const INTERNAL_DOMAINS: [&str; 3] = ["svc", "cluster.local", "localhost"];
+/// The reasons of the condition that need attention. `kubectl shoal status` shows them.
+const WARNING_REASONS: [&str; 2] = ["Credentials", "Unfiltered"];
+
+/// The domain of the Kubernetes cluster, from the search list of the operator's pod.
+pub fn read_dns_domain() -> Option<String> {
+    parse_dns_domain(&std::fs::read_to_string("/etc/resolv.conf").ok()?)
+}
+
+fn parse_dns_domain(resolver_file: &str) -> Option<String> {
+    let search = resolver_file.lines().find_map(|line| line.strip_prefix("search "))?;
+    let domain = search.split_whitespace().find_map(|it| it.strip_prefix("svc."))?;
+    Some(domain.trim_end_matches('.').to_ascii_lowercase())
+}
+
+/// What decides whether a host is a name of the Kubernetes cluster's DNS.
+struct InternalNames {
+    cluster: String,
+    namespace: String,
+    domain: Option<String>,
+}
+
+impl InternalNames {
+    fn new(context: &Context, cluster: &CacheCluster) -> Self {
+        let domain = context.dns_domain.clone();
+        Self { cluster: cluster.name_any(), namespace: names::namespace(cluster), domain }
+    }
+
+    /// PURE. Whether Ingresses and routes list this `host`, in lower case, of `site`.
+    fn is_published(&self, site: &CacheSite, host: &str) -> bool {
+        let is_under = |domain: &str| format!(".{host}").ends_with(&format!(".{domain}"));
+        let is_in_domain =
+            |it: &String| is_under(&format!("svc.{it}")) || is_under(&format!("pod.{it}"));
+        let is_internal =
+            INTERNAL_DOMAINS.into_iter().any(is_under) || self.domain.iter().any(is_in_domain);
+        is_name(host) && !is_internal && site.spec.publish.unwrap_or(!self.is_short(host))
+    }
+
+    /// Whether pods can reach the nodes by this name through their search list. An intranet may use
+    /// the same name.
+    fn is_short(&self, host: &str) -> bool {
+        let Some((service, rest)) = host.split_once('.') else { return host != "*" };
+        let is_ours =
+            service.trim_end_matches("-local") == self.cluster || service.ends_with("-edge");
+        is_ours && rest == self.namespace
+    }
+}
+
+/// PURE. Whether a host is a DNS name, perhaps with a wildcard. The API server refuses the whole
+/// Ingress for one address.
+fn is_name(host: &str) -> bool {
+    let name = host.strip_prefix("*.").unwrap_or(host);
+    let plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '.';
+    host == "*" || (name.chars().all(plain) && name.parse::<IpAddr>().is_err())
+}
+
+/// The hosts for the Ingresses and routes of a cluster's pools.
+pub(super) async fn list_hosts(
+    context: &Context,
+    cluster: &CacheCluster,
+) -> Result<PublishedHosts> {
+    let sites = SiteList::read(context, cluster).await?;
+    let objects = sites.list_objects().await?;
+    Ok(select_hosts(&InternalNames::new(context, cluster), &sites.list, &objects))
+}
+
+/// PURE. The hosts of CacheSites in the cluster's namespace are included before nodes have accepted
+/// them, so that certificates exist in time, unless a withheld site would answer for them meanwhile.
+fn select_hosts(
+    internal: &InternalNames,
+    list: &SitesByName,
+    sites: &[CacheSite],
+) -> PublishedHosts {
+    let is_local = |site: &CacheSite| names::namespace(site) == internal.namespace;
+    let find_certificate =
+        |site: &CacheSite| site.spec.certificate.clone().filter(|_| is_local(site));
+    let mut hosts = PublishedHosts::new();
+    for site in sites {
+        let served = list.get(&listed::name_in_cluster(site)).into_iter().flat_map(|it| &it.hosts);
+        let published = served.filter(|host| internal.is_published(site, host));
+        hosts.extend(published.map(|host| (host.clone(), find_certificate(site))));
+    }
+    let served = list.values().flat_map(|entry| &entry.hosts);
+    let served: Vec<_> = served.map(|host| (hosts.contains_key(host), host.as_str())).collect();
+    for site in sites.iter().filter(|site| is_local(site)) {
+        for host in site.spec.hosts.iter().flatten().map(|host| host.to_ascii_lowercase()) {
+            let is_withheld =
+                || matches!(find_owner(&host, served.iter().copied()), Some((false, _)));
+            if !hosts.contains_key(&host) && internal.is_published(site, &host) && !is_withheld() {
+                hosts.insert(host, find_certificate(site));
+            }
+        }
+    }
+    hosts
+}
+
+/// How clients outside the Kubernetes cluster can reach a site.
+#[derive(Default)]
+struct Exposure<'a> {
+    /// The pools with an Ingress or routes.
+    routed_pools: Vec<&'a str>,
+    /// The hosts of the site that those list.
+    published: Vec<&'a str>,
+    /// What leads to the site although it lists none of its hosts.
+    bypass: Option<String>,
+}
+
+/// The condition Published of a site that serves `hosts`. A new warning is also an event.
+pub(super) async fn report(
+    sites: &SiteList<'_>,
+    site: &CacheSite,
+    hosts: &BTreeSet<String>,
+) -> ConditionUpdate {
+    let update = inspect(sites, site, hosts).await.unwrap_or_else(|error| {
+        condition_update(CONDITION, None::<bool>, "Failed", error.to_string())
+    });
+    let mut before = site.status.iter().flat_map(|status| &status.conditions);
+    if WARNING_REASONS.contains(&update.reason) && !before.any(|it| it.reason == update.reason) {
+        sites.context.event(site, EventType::Warning, update.reason, &update.message).await;
+    }
+    update
+}
+
+async fn inspect(
+    sites: &SiteList<'_>,
+    site: &CacheSite,
+    hosts: &BTreeSet<String>,
+) -> Result<ConditionUpdate> {
+    let SiteList { context, cluster, list } = sites;
+    let internal = InternalNames::new(context, cluster);
+    let ours = ListParams::default().fields(&format!("spec.clusterRef.name={}", internal.cluster));
+    let pools = context.api::<CachePool>(*cluster).list(&ours).await.during("list pools")?.items;
+    let routed = pools.iter().filter(|pool| pool.spec.has_routes());
+    let routed_pools: Vec<_> = routed.filter_map(|pool| pool.metadata.name.as_deref()).collect();
+    let published = hosts.iter().map(String::as_str);
+    let published =
+        published.filter(|it| !routed_pools.is_empty() && internal.is_published(site, it));
+    let mut exposure = Exposure { published: published.collect(), routed_pools, bypass: None };
+
+    let is_open = |pool: &&CachePool| {
+        pool.spec.service.as_ref().is_some_and(|it| it.r#type != ServiceType::ClusterIP)
+    };
+    let open = pools.iter().find(is_open);
+    exposure.bypass = open.map(|pool| format!("the Service of the pool {}", pool.name_any()));
+    if exposure.published.is_empty() && !exposure.routed_pools.is_empty() {
+        let own = listed::name_in_cluster(site);
+        for (name, entry) in list.iter().filter(|(name, _)| **name != own) {
+            let covers = |it: &&String| {
+                hosts.iter().any(|host| find_owner(host, [((), it.as_str())]).is_some())
+            };
+            if let Some(wildcard) = entry.hosts.iter().find(covers)
+                && let Some(other) = sites.object(name, entry).await?
+                && internal.is_published(&other, wildcard)
+            {
+                exposure.bypass = Some(format!("the host {wildcard} of the site {name}"));
+                break;
+            }
+        }
+    }
+    Ok(judge_exposure(site, &exposure))
+}
+
+/// PURE. The settings with which a site logs in to its origin.
+fn list_logins(site: &CacheSite) -> Vec<&'static str> {
+    let keys = json!(site.spec.site_keys());
+    let sets_login = |table: &Value| {
+        let names =
+            table["request_headers"]["set"].as_object().into_iter().flat_map(|it| it.keys());
+        names.into_iter().any(|name| name.eq_ignore_ascii_case("authorization"))
+    };
+    let mut tables = keys["path"].as_array().into_iter().flatten().chain([&keys]);
+    let logins = [
+        ("credentials", keys["credentials"].is_object()),
+        ("origin_tls.client_cert", keys["origin_tls"]["client_cert"].is_string()),
+        ("request_headers", tables.any(sets_login)),
+    ];
+    logins.into_iter().filter(|(_, is_set)| *is_set).map(|(key, _)| key).collect()
+}
+
+/// PURE.
+fn judge_exposure(site: &CacheSite, exposure: &Exposure<'_>) -> ConditionUpdate {
+    let Exposure { routed_pools, published, bypass } = exposure;
+    let logins = list_logins(site).join(" and ");
+    let is_private = site.spec.publish == Some(false) || !logins.is_empty();
+    let route =
+        format!("the pool {} publishes {}", format_names(routed_pools), format_names(published));
+    let (status, reason, message) = match bypass {
+        _ if !published.is_empty() && !logins.is_empty() && site.spec.publish.is_none() => {
+            let remedy = "set publish: false, or publish: true if that is intended";
+            let risk = format!("the site logs in to its origin with {logins}");
+            (true, "Credentials", format!("{route}, and {risk}: {remedy}"))
+        }
+        _ if !published.is_empty() => (true, "Routed", route),
+        Some(bypass) if is_private && site.spec.publish != Some(true) => {
+            let remedy = "remove that, or move the site to a cluster of its own";
+            (
+                true,
+                "Unfiltered",
+                format!("outside clients reach the site through {bypass}: {remedy}"),
+            )
+        }
+        _ if routed_pools.is_empty() => {
+            (false, "NoRoute", "no pool has an Ingress or a Gateway".to_owned())
+        }
+        _ if site.spec.publish == Some(false) => (false, "OptedOut", "publish is false".to_owned()),
+        _ => {
+            let why = "its hosts are addresses or names of the Kubernetes cluster: add a public \
+                       host, or set publish: true for a short name";
+            (false, "InternalHosts", why.to_owned())
+        }
+    };
+    condition_update(CONDITION, status, reason, message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::listed::ListedSite;
+    use super::*;
+
+    fn build_site(name: &str, mut spec: Value) -> CacheSite {
+        spec["clusterRef"] = json!({ "name": "cdn" });
+        let metadata = json!({ "name": name, "namespace": "app" });
+        serde_json::from_value(json!({ "metadata": metadata, "spec": spec })).unwrap()
+    }
+
+    fn build_names() -> InternalNames {
+        let domain = parse_dns_domain("nameserver 10.0.0.10\nsearch a.svc.k8s.test svc.k8s.test\n");
+        InternalNames { cluster: "cdn".to_owned(), namespace: "app".to_owned(), domain }
+    }
+
+    #[test]
+    fn internal_names_are_never_published_and_short_ones_on_request() {
+        let public =
+            &["a.test", "*.a.test", "*", "example.app", "a.svc.b.test", "web.k8s.test"][..];
+        let short = &["images", "cdn.app", "cdn-local.app", "main-edge.app"][..];
+        let never = &[
+            "cdn.app.svc",
+            "*.svc",
+            "cdn.app.svc.cluster.local",
+            "cdn.app.svc.k8s.test",
+            "localhost",
+            "127.0.0.1",
+            "[::1]",
+            "team_images",
+        ][..];
+        for (hosts, expected) in
+            [(public, [true, true, false]), (short, [false, true, false]), (never, [false; 3])]
+        {
+            for host in hosts {
+                let is_published = |publish: Option<bool>| {
+                    build_names()
+                        .is_published(&build_site("a", json!({ "publish": publish })), host)
+                };
+                assert_eq!([None, Some(true), Some(false)].map(is_published), expected, "{host}");
+            }
+        }
+    }
+
+    #[test]
+    fn neither_a_rival_nor_a_deletion_publishes_a_withheld_host() {
+        let hidden = build_site("hidden", json!({ "hosts": ["*.a.test"], "publish": false }));
+        let rival = json!({ "hosts": ["*.a.test", "x.a.test", "B.test"], "certificate": "b" });
+        let rival = build_site("rival", rival);
+        let entry = ListedSite::new(&hidden, ["*.a.test".to_owned()]);
+        let list = SitesByName::from([("hidden".to_owned(), entry)]);
+        for sites in [vec![hidden, rival.clone()], vec![rival]] {
+            let hosts = select_hosts(&build_names(), &list, &sites);
+            assert_eq!(json!(hosts), json!({ "b.test": "b" }));
+        }
+    }
+
+    #[test]
+    fn a_login_that_outside_clients_can_use_is_reported() {
+        let routed =
+            || Exposure { routed_pools: vec!["main"], published: vec!["a.test"], bypass: None };
+        let withheld = || Exposure { published: Vec::new(), ..routed() };
+        let covered = || Exposure { bypass: Some("*".to_owned()), ..withheld() };
+        let header = json!({ "requestHeaders": { "set": { "Authorization": "a" } } });
+        for (spec, exposure, reason) in [
+            (json!({ "origin_tls": { "ca": "a" } }), routed(), "Routed"),
+            (json!({ "credentials": {} }), routed(), "Credentials"),
+            (json!({ "originTls": { "clientCert": "a" } }), routed(), "Credentials"),
+            (json!({ "path": [header] }), routed(), "Credentials"),
+            (json!({ "credentials": {}, "publish": true }), routed(), "Routed"),
+            (json!({ "credentials": {} }), withheld(), "InternalHosts"),
+            (json!({ "credentials": {} }), covered(), "Unfiltered"),
+            (json!({ "publish": false }), covered(), "Unfiltered"),
+            (json!({ "publish": false }), withheld(), "OptedOut"),
+            (json!({}), Exposure::default(), "NoRoute"),
+        ] {
+            let update = judge_exposure(&build_site("a", spec.clone()), &exposure);
+            assert_eq!(update.reason, reason, "{spec}");
+        }
+    }
+}

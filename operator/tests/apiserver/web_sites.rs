@@ -1,0 +1,89 @@
+//! A web application behind the pool's Ingress, with an operator that has the manifests' permissions.
+
+use std::time::Duration;
+
+use k8s_openapi::api::networking::v1::Ingress;
+use serde_json::{Value, json};
+use shoal_base::tasks::Tasks;
+use shoal_operator::crd::CacheSite;
+
+use crate::fixture::{OperatorFixture, object, with_cluster_ref};
+use crate::operator::Operator;
+use crate::plane::{ControlPlane, eventually};
+
+const SPACE: &str = "web-sites";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_web_site_works_behind_the_ingress() {
+    let plane = ControlPlane::shared();
+    let tasks = Tasks::new();
+    let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, SPACE, SPACE).await;
+    let operator = Operator::start(&plane, SPACE, &operator_env);
+    let pool = json!({ "replicas": 1, "ingress": { "tlsSecretName": "shared" } });
+    fixture.create_cluster_and_pool(1, pool).await;
+
+    only_public_hosts_are_published(&fixture).await;
+    drop(operator);
+    tasks.shutdown(Duration::from_secs(5)).await;
+}
+
+async fn create_site(fixture: &OperatorFixture, name: &str, mut spec: Value) {
+    spec["origin"] = "http://127.0.0.1:81".into();
+    fixture.create::<CacheSite>(object(SPACE, "CacheSite", name, with_cluster_ref(spec))).await;
+    fixture.wait_for_condition::<CacheSite>(name, "Ready", "True").await;
+}
+
+/// Waits until a site's condition has this reason, and returns its message.
+pub(crate) async fn wait_for_reason(
+    fixture: &OperatorFixture,
+    site: &str,
+    kind: &str,
+    reason: &str,
+) -> String {
+    eventually(&format!("{site} {kind}: {reason} (log: {})", fixture.log.display()), || async {
+        let conditions = fixture.api::<CacheSite>().get(site).await.unwrap().status?.conditions;
+        conditions
+            .into_iter()
+            .find(|it| it.type_ == kind && it.reason == reason)
+            .map(|it| it.message)
+    })
+    .await
+}
+
+/// Waits until the Ingress has these hosts, and returns its certificates.
+async fn wait_for_hosts(fixture: &OperatorFixture, expected: &[&str]) -> Value {
+    eventually(&format!("an Ingress with {expected:?}"), || async {
+        fixture.touch().await;
+        tokio::time::sleep(Duration::from_millis(400)).await;
+        let spec = fixture.api::<Ingress>().get_opt("edge-edge").await.unwrap()?.spec?;
+        let hosts: Vec<_> = spec.rules?.into_iter().filter_map(|rule| rule.host).collect();
+        (hosts == expected).then(|| json!(spec.tls))
+    })
+    .await
+}
+
+async fn only_public_hosts_are_published(fixture: &OperatorFixture) {
+    let login = json!({ "scheme": "basic", "secret": "a" });
+    let internal = ["demo.web-sites.svc", "*.svc.cluster.local", "demo"];
+    create_site(fixture, "models", json!({ "hosts": internal, "credentials": login })).await;
+    create_site(fixture, "shop", json!({ "hosts": ["shop.test"], "certificate": "shop" })).await;
+    create_site(fixture, "files", json!({ "hosts": ["files.a.test"], "credentials": login })).await;
+    let certificates = json!([
+        { "hosts": ["files.a.test"], "secretName": "shared" },
+        { "hosts": ["shop.test"], "secretName": "shop" },
+    ]);
+    assert_eq!(wait_for_hosts(fixture, &["files.a.test", "shop.test"]).await, certificates);
+    wait_for_reason(fixture, "models", "Published", "InternalHosts").await;
+    wait_for_reason(fixture, "shop", "Published", "Routed").await;
+    let warning = wait_for_reason(fixture, "files", "Published", "Credentials").await;
+    assert!(warning.contains("publishes files.a.test"), "{warning}");
+    assert_eq!(fixture.events("files", "Credentials").await[0], warning);
+
+    fixture.patch_site("files", json!({ "publish": false })).await;
+    wait_for_hosts(fixture, &["shop.test"]).await;
+    wait_for_reason(fixture, "files", "Published", "OptedOut").await;
+    create_site(fixture, "blogs", json!({ "hosts": ["*.a.test"] })).await;
+    fixture.patch_site("files", json!({ "digests": true })).await;
+    let warning = wait_for_reason(fixture, "files", "Published", "Unfiltered").await;
+    assert!(warning.contains("*.a.test of the site blogs"), "{warning}");
+}
