@@ -25,7 +25,7 @@ use crate::apply::Writable;
 use crate::clock::unix_s;
 use crate::context::{Context, Error, Result};
 use crate::crd::{CacheCluster, CacheMember, CachePin, CachePool, CacheSite};
-use crate::reconcile::{cluster, failures, listed, pin, pool, run, site};
+use crate::reconcile::{cluster, failures, findings, listed, pin, pool, run, site};
 use crate::resources::names;
 
 /// Changes within this time are handled together.
@@ -108,7 +108,11 @@ fn start_in(tasks: &Tasks, context: &Arc<Context>, namespace: Option<&String>) {
         let created_s = cluster.creation_timestamp().map_or(0, |at| at.0.as_second());
         let is_new = unix_s().saturating_sub(created_s) < NEW_CLUSTER_AGE_S_MAX;
         let own = (names::namespace(&cluster), cluster.name_any());
-        matching(&known, |site| is_new && listed::cluster_ref(site) == (own.0.clone(), &*own.1))
+        let Ok(cluster) = cluster.0 else { return Vec::new() };
+        matching(&known, |site| {
+            listed::cluster_ref(site) == (own.0.clone(), &*own.1)
+                && (is_new || findings::is_outdated(&cluster, site))
+        })
     });
     drive(tasks, context, "CacheSite", sites, site::reconcile);
     drive(tasks, context, "CachePurge", controller(client, namespace), run::purge);

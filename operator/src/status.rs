@@ -48,7 +48,9 @@ pub fn condition_update(
 pub fn degraded(why: Option<ConditionReason>) -> ConditionUpdate {
     match why {
         Some((reason, message)) => condition_update("Degraded", true, reason, message),
-        None => condition_update("Degraded", false, "Sound", "no problems found"),
+        None => {
+            condition_update("Degraded", false, "Sound", "no pod, volume or setting has a problem")
+        }
     }
 }
 

@@ -70,6 +70,44 @@ pub struct MemberVersion {
     pub draining: bool,
 }
 
+/// `GET /cluster`, for which a member queries all others.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct ClusterReportResponse {
+    /// The findings about the cluster, and the first about sites. Reported from release 0.5 on.
+    pub health: Option<ReportedFindings>,
+    /// The sites that have had traffic.
+    pub sites: Vec<ReportedFindings>,
+}
+
+/// The findings about one subject.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct ReportedFindings {
+    /// The site's name, followed by `/` and a registry if the findings concern only that.
+    pub name: String,
+    /// The most urgent first.
+    pub findings: Vec<ReportedFinding>,
+}
+
+/// A finding in [`ReportedFindings`].
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct ReportedFinding {
+    /// `info`, `warning` or `critical`.
+    pub level: String,
+    /// Its fixed code.
+    pub code: String,
+    /// What was found, with figures.
+    pub message: String,
+    /// What to do.
+    pub remedy: String,
+    /// For a site, the name of the most frequent cause.
+    pub cause: String,
+    /// The headers, cookies and proxies behind that cause.
+    pub names: Vec<String>,
+}
+
 /// `GET /v1/may-stop`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]

@@ -9,6 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::common::{Image, Resources, number};
+use super::finding::ClusterFinding;
 use super::options::Options;
 use super::pin::PinImages;
 use super::pod::PodOptions;
@@ -36,6 +37,8 @@ use super::tls::{ClientTls, Tls};
     ),
     printcolumn(name = "Ready", type_ = "string",
         json_path = ".status.conditions[?(@.type==\"Ready\")].status"),
+    printcolumn(name = "Healthy", type_ = "string",
+        json_path = ".status.conditions[?(@.type==\"Healthy\")].status"),
     printcolumn(name = "Quorum", type_ = "string", json_path = ".status.quorum"),
     printcolumn(name = "Version", type_ = "string", json_path = ".status.version"),
     printcolumn(name = "Leader", type_ = "string", json_path = ".status.leader", priority = 1),
@@ -354,7 +357,8 @@ pub struct ClusterStatus {
     pub cluster_id: Option<String>,
     /// Whether the tier was founded. This happens only once.
     pub founded: bool,
-    /// Voters that are up, and all voters: `3/3`.
+    /// Voters that are up, and all voters: `3/3`. The first is `?` while running super-nodes do not
+    /// report it.
     pub quorum: Option<String>,
     /// Super-nodes that can vote.
     pub voters: i32,
@@ -375,7 +379,11 @@ pub struct ClusterStatus {
     pub plan: Vec<PlannedStep>,
     /// What is needed to continue from one super-node, if most are lost.
     pub recovery: Option<RecoveryStatus>,
-    /// Ready, Available, Progressing, Degraded, QuorumAtRisk, Paused, RecoveryRequired, VolumesDiffer.
+    /// The warnings of `shoal status` and the operator, the most urgent first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub findings: Vec<ClusterFinding>,
+    /// Ready, Available, Progressing, Degraded, Healthy, QuorumAtRisk, Paused, RecoveryRequired,
+    /// Reporting, VolumesDiffer.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "super::common::conditions")]
     pub conditions: Vec<Condition>,

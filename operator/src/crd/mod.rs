@@ -16,6 +16,7 @@
 //! | `run` | CachePurge and CachePrefetch |
 //! | `pin` | CachePin, and a cluster's `pinImages` |
 //! | `content` | content by name |
+//! | `finding` | the findings in a cluster's status |
 //! | `tls` | a cluster's certificates |
 //! | `front` | how clients reach a pool |
 //! | `mirror` | a pool's `registryMirror` |
@@ -29,6 +30,7 @@
 pub mod cluster;
 pub mod common;
 pub mod content;
+pub mod finding;
 pub mod front;
 pub mod member;
 pub mod mirror;

@@ -34,6 +34,8 @@ use super::sites::SiteClusterRef;
     printcolumn(name = "Hosts", type_ = "string", json_path = ".spec.hosts", priority = 1),
     printcolumn(name = "Ready", type_ = "string",
         json_path = ".status.conditions[?(@.type==\"Ready\")].status"),
+    printcolumn(name = "Healthy", type_ = "string",
+        json_path = ".status.conditions[?(@.type==\"Healthy\")].status"),
     printcolumn(name = "Status", type_ = "string",
         json_path = ".status.conditions[?(@.type==\"Ready\")].message"),
     printcolumn(name = "Revision", type_ = "integer", json_path = ".status.revision",
@@ -143,7 +145,7 @@ pub struct SiteStatus {
     /// Nodes that do not serve it yet.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub waiting_for: Vec<String>,
-    /// Ready, OriginResolves, Published.
+    /// Ready, OriginResolves, Published, Healthy.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "super::common::conditions")]
     pub conditions: Vec<Condition>,

@@ -9,6 +9,7 @@ use kube::api::ListParams;
 use kube::runtime::controller::Action;
 use shoal_base::health::{ClusterHealth, NO_QUORUM};
 
+use super::findings::{self, Findings};
 use super::parts::ReconcileParts;
 use super::{
     admission, adoption, authority, certificates, client_tls, departures, image_pins, objects,
@@ -93,8 +94,9 @@ pub async fn reconcile(cluster: Arc<CacheCluster>, context: Arc<Context>) -> Res
             context.write_status(member, &status).await.during("write a super-node's status")?;
         }
     }
-    let status = cluster_status(cluster, &seen, &facts, &plan, problem, service.lacks_nodes);
-    context.write_status(cluster, &status).await.during("write the cluster's status")?;
+    let found = Findings::collect(&seen).await;
+    let status = cluster_status(cluster, &seen, &facts, &plan, problem, service.lacks_nodes, found);
+    findings::write_status(context, cluster, status).await?;
     for step in plan.ready() {
         if steps::execute(context, cluster, &seen, step).await? {
             context.record_step(cluster, step).await;
@@ -190,6 +192,7 @@ fn cluster_status(
     plan: &Plan,
     problem: Option<ConditionReason>,
     lacks_nodes: bool,
+    findings: Findings,
 ) -> ClusterStatus {
     let before = cluster.status.clone().unwrap_or_default();
     let generation = cluster.metadata.generation;
@@ -206,11 +209,16 @@ fn cluster_status(
     let claims =
         seen.members.iter().filter_map(|it| seen.volumes.get(&names::volume(&it.name_any())));
     conditions.push(status::compare_volumes(claims, &storage.size, class));
+    conditions.extend(findings.judge_cluster());
+    let runs = |it: &SuperNodeFacts| it.pod.as_ref().is_some_and(|pod| pod.running);
+    let unknown = if facts.members.iter().any(runs) { "?" } else { "0" };
+    let last_voters = before.quorum.as_ref().and_then(|quorum| quorum.split('/').nth(1));
+    let without_tier = last_voters.map(|voters| format!("{unknown}/{voters}"));
     ClusterStatus {
         observed_generation: generation,
         cluster_id: facts.founded.then(|| names::cluster_id(cluster)),
         founded: facts.founded,
-        quorum: tier.map(|_| format!("{up}/{voters}")).or(before.quorum),
+        quorum: tier.map(|_| format!("{up}/{voters}")).or(without_tier),
         voters: count(voters),
         learners: count(tier.map_or(0, |tier| tier.members.len() - voters)),
         nodes: count(seen.nodes),
@@ -219,6 +227,7 @@ fn cluster_status(
         membership: tier.map(|tier| tier.mark.clone()),
         version: versions::lowest(seen.versions.values()).cloned(),
         plan: status::planned(plan),
+        findings: findings.list,
         recovery: loss
             .map(|loss| RecoveryStatus { survivors: loss.survivors, remedy: loss.remedy }),
         conditions: status::conditions(&before.conditions, facts.now_s, generation, conditions),
@@ -386,7 +395,7 @@ mod tests {
                 "image": { "repository": "shoal", "tag": "1" },
                 "superNodes": { "replicas": members.len() },
             },
-            "status": { "founded": true, "conditions": [{
+            "status": { "founded": true, "quorum": "3/3", "conditions": [{
                 "type": "Available", "status": "False", "reason": "NoQuorum", "message": "",
                 "lastTransitionTime": "2026-01-01T00:00:00Z",
             }]},
@@ -407,7 +416,7 @@ mod tests {
         };
         let facts = ObservedTier { members, ..seen.facts(&cluster) };
         let plan = supers::plan(&facts, &observe::wanted(&cluster));
-        cluster_status(&cluster, &seen, &facts, &plan, None, false)
+        cluster_status(&cluster, &seen, &facts, &plan, None, false, Findings::default())
     }
 
     #[test]
@@ -441,7 +450,9 @@ mod tests {
             (vec![runs("a"), bare("b"), bare("c")], "True", "gone: set spec.paused", vec!["a"]),
             (vec![bare("a")], "True", "gone: delete the CacheCluster", vec![]),
         ] {
+            let quorum = if members.len() == 1 { "0/3" } else { "?/3" };
             let reported = status_without_tier(members);
+            assert_eq!(reported.quorum.as_deref(), Some(quorum));
             let condition =
                 |kind: &str| reported.conditions.iter().find(|c| c.type_ == kind).unwrap();
             let required = condition("RecoveryRequired");

@@ -32,6 +32,7 @@
 //! | `pin_list` | lists a cluster's pins, and removes those of deleted CachePins |
 //! | `image_pins` | carries out the plan for a cluster's `pinImages` |
 //! | `login` | reads the Secret of `loginSecretName` |
+//! | `findings` | the condition Healthy of clusters and sites |
 //! | `failures` | reports failures in conditions |
 //! | `earlier_releases` | updates or deletes the objects of earlier releases |
 
@@ -44,6 +45,7 @@ pub mod cluster;
 mod departures;
 mod earlier_releases;
 pub mod failures;
+pub mod findings;
 mod front;
 mod image_pins;
 pub mod listed;

@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::listed::{self, HostClaim, ListedSite, SiteList};
-use super::{call_nodes, get_cluster, publication, takeover};
+use super::{call_nodes, findings, get_cluster, publication, takeover};
 use crate::clock::unix_s;
 use crate::context::{Context, Error, KubeResultExt, Result};
 use crate::control::documents::{PutSiteResponse, StoredSite};
@@ -83,6 +83,7 @@ pub async fn reconcile(site: Arc<CacheSite>, context: Arc<Context>) -> Result<Ac
         let name = listed::name_in_cluster(site);
         if let Some(served) = sites.list.get(&name).filter(|entry| !entry.hosts.is_empty()) {
             all.push(publication::report(&sites, site, &served.hosts).await);
+            all.push(findings::judge_site(&cluster, site));
         }
     }
     all.push(check_origin_dns(site).await);

@@ -62,6 +62,8 @@ pub(crate) struct FakeTier {
     pub(crate) lost_pins: u64,
     /// Purges fail because of the nodes that are down.
     pub(crate) reports_blockers: bool,
+    /// The findings about each site.
+    pub(crate) site_findings: BTreeMap<String, Value>,
     pub(crate) content: pins::FakeContent,
     generation: u64,
     requests: u64,
@@ -320,6 +322,11 @@ impl FakeTier {
                 json!(self.cordoned.insert(name.to_owned()))
             }
             ("/v1/cordon", _) => json!(self.cordoned.remove(name)),
+            ("/cluster", _) => {
+                let sites = self.site_findings.iter();
+                let sites = sites.map(|(name, it)| json!({ "name": name, "findings": [it] }));
+                json!({ "health": { "findings": [] }, "sites": sites.collect::<Vec<_>>() })
+            }
             ("/status", _) => {
                 let (forgotten, down): (Vec<_>, Vec<_>) =
                     self.down.iter().partition(|name| name.ends_with("forgotten"));

@@ -8,8 +8,10 @@ use shoal_base::tasks::Tasks;
 use shoal_operator::crd::CacheSite;
 
 use crate::fixture::{OperatorFixture, object, with_cluster_ref};
+use crate::members::locked;
 use crate::operator::Operator;
 use crate::plane::{ControlPlane, eventually};
+use crate::plugin::shoal;
 
 const SPACE: &str = "web-sites";
 
@@ -23,6 +25,7 @@ async fn a_web_site_works_behind_the_ingress() {
     fixture.create_cluster_and_pool(1, pool).await;
 
     only_public_hosts_are_published(&fixture).await;
+    findings_are_conditions(&plane, &fixture).await;
     drop(operator);
     tasks.shutdown(Duration::from_secs(5)).await;
 }
@@ -86,4 +89,25 @@ async fn only_public_hosts_are_published(fixture: &OperatorFixture) {
     fixture.patch_site("files", json!({ "digests": true })).await;
     let warning = wait_for_reason(fixture, "files", "Published", "Unfiltered").await;
     assert!(warning.contains("*.a.test of the site blogs"), "{warning}");
+}
+
+async fn findings_are_conditions(plane: &ControlPlane, fixture: &OperatorFixture) {
+    wait_for_reason(fixture, "shop", "Healthy", "NoFindings").await;
+    let looping = json!({
+        "level": "critical", "code": "site_loops", "cause": "untrusted_proxy",
+        "names": ["proxy 10.9.0.7"], "message": "20 of 20 responses",
+    });
+    locked(&fixture.tier).site_findings.insert("shop".to_owned(), looping);
+    let message = fixture.wait_for_reason("Healthy", "Critical").await;
+    assert!(message.contains("(proxy 10.9.0.7)"), "{message}");
+    assert_eq!(wait_for_reason(fixture, "shop", "Healthy", "Critical").await, message);
+    wait_for_reason(fixture, "files", "Healthy", "NoFindings").await;
+    let status = shoal(plane, SPACE, &["status"]).unwrap();
+    assert!(status.contains(&format!("CacheCluster/demo: {message}")), "{status}");
+    assert!(status.contains(&format!("CacheSite/shop: Critical: {message}")), "{status}");
+    assert!(status.contains("CacheSite/files: Unfiltered: "), "{status}");
+
+    locked(&fixture.tier).site_findings.clear();
+    fixture.wait_for_reason("Healthy", "NoFindings").await;
+    wait_for_reason(fixture, "shop", "Healthy", "NoFindings").await;
 }
