@@ -109,9 +109,12 @@ fn start_in(tasks: &Tasks, context: &Arc<Context>, namespace: Option<&String>) {
         let is_new = unix_s().saturating_sub(created_s) < NEW_CLUSTER_AGE_S_MAX;
         let own = (names::namespace(&cluster), cluster.name_any());
         let Ok(cluster) = cluster.0 else { return Vec::new() };
+        // Sites depend on `trustedProxies`.
+        let observed = cluster.status.as_ref().and_then(|status| status.observed_generation);
+        let is_edited = observed != cluster.metadata.generation;
         matching(&known, |site| {
             listed::cluster_ref(site) == (own.0.clone(), &*own.1)
-                && (is_new || findings::is_outdated(&cluster, site))
+                && (is_new || is_edited || findings::is_outdated(&cluster, site))
         })
     });
     drive(tasks, context, "CacheSite", sites, site::reconcile);

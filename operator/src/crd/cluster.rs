@@ -81,6 +81,15 @@ pub struct CacheClusterSpec {
     /// secret, the nodes are restarted one by one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client_tls: Option<ClientTls>,
+    /// The address ranges of the ingress proxies and load balancers in front of the nodes, such as the
+    /// pods' range. They are the `forwarded.trust` of every CacheSite that does not set its own.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 64), inner(length(min = 2, max = 49)))]
+    #[x_kube(validation = (
+        "self.all(r, isCIDR(r) ? cidr(r) == cidr(r).masked() : isIP(r))",
+        "trustedProxies are addresses, or ranges such as 10.244.0.0/16 without bits beyond the range"
+    ))]
+    pub trusted_proxies: Vec<String>,
     /// How members are restarted for a new image or other options.
     #[serde(default)]
     pub upgrade: Upgrade,

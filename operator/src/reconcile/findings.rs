@@ -21,6 +21,9 @@ use crate::status::{ConditionUpdate, condition_update};
 const CONDITION: &str = "Healthy";
 /// The cluster's condition that says whether its findings include those of the members.
 const REPORTED: &str = "Reporting";
+/// Where proxies are trusted on Kubernetes.
+const TRUST_SETTINGS: &str =
+    "the CacheCluster's trustedProxies (or the site's own forwarded.trust)";
 /// The most findings in a cluster's status.
 const FINDINGS_MAX: usize = 100;
 /// In larger clusters, a report every 30 s would cost a super-node too many queries.
@@ -140,7 +143,8 @@ fn describe(site: Option<&str>, finding: &ReportedFinding) -> String {
     let mut names = finding.names.clone();
     names.sort();
     let named = if names.is_empty() { String::new() } else { format!(" ({})", names.join(", ")) };
-    format!("site {site}, {}: {}{named}. {}", finding.code, cause.explanation, cause.remedy)
+    let remedy = cause.remedy.replace("forwarded.trust", TRUST_SETTINGS);
+    format!("site {site}, {}: {}{named}. {remedy}", finding.code, cause.explanation)
 }
 
 /// PURE. Finds a Kubernetes node without which the super-nodes would have no majority.

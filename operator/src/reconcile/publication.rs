@@ -28,7 +28,7 @@ const CONDITION: &str = "Published";
 /// The names under these domains belong to the Kubernetes cluster, whatever its own domain is.
 const INTERNAL_DOMAINS: [&str; 3] = ["svc", "cluster.local", "localhost"];
 /// The reasons of the condition that need attention. `kubectl shoal status` shows them.
-const WARNING_REASONS: [&str; 2] = ["Credentials", "Unfiltered"];
+const WARNING_REASONS: [&str; 3] = ["Credentials", "RedirectLoop", "Unfiltered"];
 
 /// The domain of the Kubernetes cluster, from the search list of the operator's pod.
 pub fn read_dns_domain() -> Option<String> {
@@ -131,6 +131,8 @@ struct Exposure<'a> {
     published: Vec<&'a str>,
     /// What leads to the site although it lists none of its hosts.
     bypass: Option<String>,
+    /// The site redirects to HTTPS, but would not believe any proxy that a client has used it.
+    loops: bool,
 }
 
 /// The condition Published of a site that serves `hosts`. A new warning is also an event.
@@ -163,7 +165,10 @@ async fn inspect(
     let published = hosts.iter().map(String::as_str);
     let published =
         published.filter(|it| !routed_pools.is_empty() && internal.is_published(site, it));
-    let mut exposure = Exposure { published: published.collect(), routed_pools, bypass: None };
+    let keys = super::site::document(site, &cluster.spec.trusted_proxies);
+    let loops = keys["https"]["redirect"] == true && keys["forwarded"]["trust"][0].is_null();
+    let mut exposure =
+        Exposure { published: published.collect(), routed_pools, bypass: None, loops };
 
     let is_open = |pool: &&CachePool| {
         pool.spec.service.as_ref().is_some_and(|it| it.r#type != ServiceType::ClusterIP)
@@ -207,7 +212,7 @@ fn list_logins(site: &CacheSite) -> Vec<&'static str> {
 
 /// PURE.
 fn judge_exposure(site: &CacheSite, exposure: &Exposure<'_>) -> ConditionUpdate {
-    let Exposure { routed_pools, published, bypass } = exposure;
+    let Exposure { routed_pools, published, bypass, loops } = exposure;
     let logins = list_logins(site).join(" and ");
     let is_private = site.spec.publish == Some(false) || !logins.is_empty();
     let route =
@@ -217,6 +222,11 @@ fn judge_exposure(site: &CacheSite, exposure: &Exposure<'_>) -> ConditionUpdate 
             let remedy = "set publish: false, or publish: true if that is intended";
             let risk = format!("the site logs in to its origin with {logins}");
             (true, "Credentials", format!("{route}, and {risk}: {remedy}"))
+        }
+        _ if !published.is_empty() && *loops => {
+            let why = "https.redirect loops behind a proxy that is not trusted: list the proxy's \
+                       range in the CacheCluster's trustedProxies";
+            (true, "RedirectLoop", format!("{route}, but {why}"))
         }
         _ if !published.is_empty() => (true, "Routed", route),
         Some(bypass) if is_private && site.spec.publish != Some(true) => {
@@ -299,8 +309,11 @@ mod tests {
 
     #[test]
     fn a_login_that_outside_clients_can_use_is_reported() {
-        let routed =
-            || Exposure { routed_pools: vec!["main"], published: vec!["a.test"], bypass: None };
+        let routed = || Exposure {
+            routed_pools: vec!["main"],
+            published: vec!["a.test"],
+            ..Exposure::default()
+        };
         let withheld = || Exposure { published: Vec::new(), ..routed() };
         let covered = || Exposure { bypass: Some("*".to_owned()), ..withheld() };
         let header = json!({ "requestHeaders": { "set": { "Authorization": "a" } } });

@@ -130,7 +130,8 @@ async fn apply_site(context: &Context, site: &CacheSite) -> Result<Option<PutSit
         }
         HostClaim::Younger(others) => displace(&sites, site, &own, &others).await?,
     }
-    let answer = call(&sites, Method::PUT, name, document(site)).await?;
+    let answer =
+        call(&sites, Method::PUT, name, document(site, &cluster.spec.trusted_proxies)).await?;
     let hosts = match &site.spec.hosts {
         Some(_) => own.hosts,
         None => {
@@ -163,7 +164,7 @@ async fn displace(
 ) -> Result {
     let name = listed::name_in_cluster(site);
     // If nodes refuse the site for another reason, the others keep their hosts.
-    let mut trial = document(site);
+    let mut trial = document(site, &sites.cluster.spec.trusted_proxies);
     let taken = |host: &&String| others.iter().any(|it| sites.list[*it].hosts.contains(*host));
     let mut free: Vec<String> = own.hosts.iter().filter(|host| !taken(host)).cloned().collect();
     if free.is_empty() {
@@ -196,10 +197,16 @@ async fn call<T: DeserializeOwned>(
 }
 
 /// The site as members read it: PURE.
-fn document(site: &CacheSite) -> Value {
+pub(super) fn document(site: &CacheSite, trusted_proxies: &[String]) -> Value {
     let mut all = site.spec.site_keys();
     all.insert("name".to_owned(), listed::name_in_cluster(site).into());
-    Value::Object(all)
+    let mut all = Value::Object(all);
+    // An older CRD may have stored something else than a table, which nodes refuse.
+    let is_table = all["forwarded"].is_object() || all["forwarded"].is_null();
+    if !trusted_proxies.is_empty() && is_table && all["forwarded"]["trust"].is_null() {
+        all["forwarded"]["trust"] = json!(trusted_proxies);
+    }
+    all
 }
 
 /// Checks whether the host names of the site's origins resolve. The result is only informational,
@@ -314,7 +321,7 @@ mod tests {
             "spec": { "clusterRef": { "name": "demo" }, "preset": "s3" },
         }))
         .unwrap();
-        assert_eq!(document(&site), json!({ "name": "bucket", "preset": "s3" }));
+        assert_eq!(document(&site, &[]), json!({ "name": "bucket", "preset": "s3" }));
     }
 
     #[test]
@@ -335,7 +342,7 @@ mod tests {
         }))
         .unwrap();
         assert_eq!(
-            document(&site),
+            document(&site, &[]),
             json!({
                 "name": "docs", "hosts": ["docs.example.com"], "origin": "https://o.example.com",
                 "first_byte_timeout_ms": 500, "client_directives": "safe",

@@ -160,10 +160,13 @@ fn bad_pools() -> Vec<InvalidObject> {
 
 fn bad_sites_and_runs() -> Vec<InvalidObject> {
     let one = |spec: Value, part: &'static str| ("CacheSite", "a".to_owned(), spec, part);
+    let bad_cluster = |spec, part| ("CacheCluster", "a".to_owned(), cluster(spec), part);
     let purge = |item: Value| pool(json!({ "purges": [item] }));
     let run = |item: Value, part: &'static str| ("CachePurge", "a".to_owned(), purge(item), part);
     let path = json!({ "origin": "https://o.example.com/path" });
     vec![
+        bad_cluster(json!({ "trustedProxies": ["10.0.0.1/8"] }), "without bits beyond the range"),
+        bad_cluster(json!({ "trustedProxies": ["ingress"] }), "trustedProxies are addresses"),
         ("CacheSite", "s".repeat(64), site(json!({})), "choose a shorter one"),
         one(site(json!({ "origin": "ftp://origin.example.com" })), "origin is http:// or https://"),
         one(site(path), "without user, path and query"),

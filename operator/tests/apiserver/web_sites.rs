@@ -25,6 +25,7 @@ async fn a_web_site_works_behind_the_ingress() {
     fixture.create_cluster_and_pool(1, pool).await;
 
     only_public_hosts_are_published(&fixture).await;
+    sites_trust_the_proxies_of_their_cluster(&fixture).await;
     findings_are_conditions(&plane, &fixture).await;
     drop(operator);
     tasks.shutdown(Duration::from_secs(5)).await;
@@ -91,6 +92,23 @@ async fn only_public_hosts_are_published(fixture: &OperatorFixture) {
     assert!(warning.contains("*.a.test of the site blogs"), "{warning}");
 }
 
+async fn sites_trust_the_proxies_of_their_cluster(fixture: &OperatorFixture) {
+    let forwarded = json!({ "send": "x-forwarded" });
+    fixture
+        .patch_site("shop", json!({ "https": { "redirect": true }, "forwarded": forwarded }))
+        .await;
+    fixture.patch_site("blogs", json!({ "forwarded": { "trust": [] } })).await;
+    wait_for_reason(fixture, "shop", "Published", "RedirectLoop").await;
+    let ranges = ["10.244.0.0/16", "fd00::/8", "192.0.2.1"];
+    fixture.patch_cluster(json!({ "trustedProxies": ranges })).await;
+    wait_for_reason(fixture, "shop", "Published", "Routed").await;
+    fixture.patch_site("blogs", json!({ "digests": true })).await;
+    fixture.wait_for_condition::<CacheSite>("blogs", "Ready", "True").await;
+    let sites = locked(&fixture.tier).sites.clone();
+    assert_eq!(sites["shop"]["forwarded"], json!({ "send": "x-forwarded", "trust": ranges }));
+    assert_eq!(sites["blogs"]["forwarded"], json!({ "trust": [] }));
+}
+
 async fn findings_are_conditions(plane: &ControlPlane, fixture: &OperatorFixture) {
     wait_for_reason(fixture, "shop", "Healthy", "NoFindings").await;
     let looping = json!({
@@ -99,7 +117,10 @@ async fn findings_are_conditions(plane: &ControlPlane, fixture: &OperatorFixture
     });
     locked(&fixture.tier).site_findings.insert("shop".to_owned(), looping);
     let message = fixture.wait_for_reason("Healthy", "Critical").await;
-    assert!(message.contains("(proxy 10.9.0.7)"), "{message}");
+    assert!(
+        message.contains("(proxy 10.9.0.7)") && message.contains("trustedProxies"),
+        "{message}"
+    );
     assert_eq!(wait_for_reason(fixture, "shop", "Healthy", "Critical").await, message);
     wait_for_reason(fixture, "files", "Healthy", "NoFindings").await;
     let status = shoal(plane, SPACE, &["status"]).unwrap();
