@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 use k8s_openapi::NamespaceResourceScope;
-use k8s_openapi::api::apps::v1::DaemonSet;
+use k8s_openapi::api::apps::v1::{DaemonSet, Deployment};
 use k8s_openapi::api::core::v1::Pod;
 use kube::core::DeserializeGuard;
 use kube::runtime::controller::{self as queue, Action, Config, Controller};
@@ -37,6 +37,8 @@ const CONCURRENCY: u16 = 4;
 const RECOVERED_WAIT: Duration = Duration::from_secs(1);
 /// A cluster counts as new up to this age, in seconds.
 const NEW_CLUSTER_AGE_S_MAX: i64 = 600;
+/// Deployments are not cached, but each page of their list is held in memory.
+const DEPLOYMENTS_PER_PAGE: u32 = 100;
 /// Wait before an object that cannot be parsed is read again.
 const UNREADABLE_WAIT: Duration = Duration::from_secs(300);
 
@@ -115,6 +117,14 @@ fn start_in(tasks: &Tasks, context: &Arc<Context>, namespace: Option<&String>) {
         matching(&known, |site| {
             listed::cluster_ref(site) == (own.0.clone(), &*own.1)
                 && (is_new || is_edited || findings::is_outdated(&cluster, site))
+        })
+    });
+    let known = sites.store();
+    let deployments = scope::<Deployment>(client, namespace);
+    let sites = sites.watches(deployments, all().page_size(DEPLOYMENTS_PER_PAGE), move |it| {
+        matching(&known, |site| {
+            site.metadata.namespace == it.metadata.namespace
+                && site.spec.deployment == it.metadata.name
         })
     });
     drive(tasks, context, "CacheSite", sites, site::reconcile);

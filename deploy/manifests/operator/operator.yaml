@@ -86,6 +86,10 @@ rules:
   - apiGroups: [apps]
     resources: [daemonsets]
     verbs: [get, list, watch, create, patch, delete]
+  # A site is purged after each rollout of the Deployment that it names.
+  - apiGroups: [apps]
+    resources: [deployments]
+    verbs: [get, list, watch]
   - apiGroups: [policy]
     resources: [poddisruptionbudgets]
     verbs: [get, create, patch, delete]

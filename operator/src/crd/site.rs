@@ -61,6 +61,9 @@ pub struct CacheSiteSpec {
     /// The Secret with its certificate for the pools' Ingresses.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate: Option<String>,
+    /// The Deployment after whose rollouts the site is purged.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deployment: Option<String>,
     /// All other fields, as written. They are not parsed, because that would add defaults, which
     /// override a preset.
     #[serde(flatten)]
@@ -145,7 +148,10 @@ pub struct SiteStatus {
     /// Nodes that do not serve it yet.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub waiting_for: Vec<String>,
-    /// Ready, OriginResolves, Published, Healthy.
+    /// The last rollout after which the site was purged: the Deployment's UID, `/`, and its revision.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub purged_rollout: Option<String>,
+    /// Ready, OriginResolves, Published, Healthy, Deployed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "super::common::conditions")]
     pub conditions: Vec<Condition>,

@@ -78,7 +78,10 @@ fn kubernetes_fields() -> Vec<(&'static str, Value)> {
         names under `.svc`.";
     let certificate = "The Secret with the certificate that the pools' Ingresses show for the site's \
         hosts, instead of their `tlsSecretName`. Only for sites in the cluster's namespace.";
+    let deployment = "The Deployment in the site's namespace that runs its origin. When the last old \
+        pod of a rollout has gone, the operator makes a deployment purge of the site.";
     vec![
+        ("deployment", name(deployment)),
         ("publish", json!({ "type": "boolean", "nullable": true, "description": publish })),
         ("certificate", name(certificate)),
     ]

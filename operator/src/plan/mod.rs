@@ -21,6 +21,7 @@
 //! | `pool` | the plan for a pool's nodes |
 //! | `machines` | the plan for a pool with one node per Kubernetes node |
 //! | `images` | the plan for the images that a cluster pins |
+//! | `rollout` | when a site is purged after a rollout of its Deployment |
 //!
 //! Must not know Kubernetes' types or HTTP.
 
@@ -33,6 +34,7 @@ pub mod loss;
 pub mod machines;
 pub mod pool;
 mod roll;
+pub mod rollout;
 pub mod supers;
 
 use serde::Serialize;

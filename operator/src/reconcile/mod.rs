@@ -23,6 +23,7 @@
 //! | `mirror` | reports a `registryMirror` that pulls do not go through |
 //! | `scaling` | the number of nodes of a pool with autoscaling |
 //! | `site` | CacheSite |
+//! | `rollout` | purges a site after a rollout of its Deployment |
 //! | `listed` | the list of a cluster's sites, and which sites it accepts |
 //! | `takeover` | keeps a site from taking the clients of another namespace |
 //! | `zones` | writes the zone of each node |
@@ -60,6 +61,7 @@ pub mod pin_list;
 pub mod pool;
 pub mod publication;
 pub mod renewals;
+mod rollout;
 pub mod run;
 mod scaling;
 pub mod site;

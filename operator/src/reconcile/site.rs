@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::listed::{self, HostClaim, ListedSite, SiteList};
-use super::{call_nodes, findings, get_cluster, publication, takeover};
+use super::{call_nodes, findings, get_cluster, publication, rollout, takeover};
 use crate::clock::unix_s;
 use crate::context::{Context, Error, KubeResultExt, Result};
 use crate::control::documents::{PutSiteResponse, StoredSite};
@@ -50,7 +50,7 @@ pub async fn reconcile(site: Arc<CacheSite>, context: Arc<Context>) -> Result<Ac
     };
     let before = site.status.clone().unwrap_or_default();
     let generation = site.metadata.generation;
-    let (mut status, ready, wait) = match outcome {
+    let (mut status, ready, mut wait) = match outcome {
         Ok(answer) => {
             let waiting = answer.waiting_for.len();
             let message = format!(
@@ -62,7 +62,7 @@ pub async fn reconcile(site: Arc<CacheSite>, context: Arc<Context>) -> Result<Ac
                 revision: answer.revision.parse().ok(),
                 applied_on: count(answer.applied_on),
                 waiting_for: answer.waiting_for,
-                conditions: Vec::new(),
+                ..before.clone()
             };
             if waiting == 0 && status.applied_on > 0 {
                 (status, condition_update("Ready", true, "Served", message), IDLE_WAIT)
@@ -84,6 +84,12 @@ pub async fn reconcile(site: Arc<CacheSite>, context: Arc<Context>) -> Result<Ac
         if let Some(served) = sites.list.get(&name).filter(|entry| !entry.hosts.is_empty()) {
             all.push(publication::report(&sites, site, &served.hosts).await);
             all.push(findings::judge_site(&cluster, site));
+            if let Some(name) = &site.spec.deployment {
+                let purged = &mut status.purged_rollout;
+                let (deployed, poll) = rollout::follow(context, &cluster, site, name, purged).await;
+                all.push(deployed);
+                wait = wait.min(poll.unwrap_or(wait));
+            }
         }
     }
     all.push(check_origin_dns(site).await);

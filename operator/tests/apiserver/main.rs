@@ -29,6 +29,7 @@ mod pools;
 mod refused;
 mod resilience;
 mod restores;
+mod rollouts;
 mod rules;
 mod runs;
 mod site_schema;

@@ -12,6 +12,7 @@ use crate::members::locked;
 use crate::operator::Operator;
 use crate::plane::{ControlPlane, eventually};
 use crate::plugin::shoal;
+use crate::rollouts;
 
 const SPACE: &str = "web-sites";
 
@@ -27,6 +28,9 @@ async fn a_web_site_works_behind_the_ingress() {
     only_public_hosts_are_published(&fixture).await;
     sites_trust_the_proxies_of_their_cluster(&fixture).await;
     findings_are_conditions(&plane, &fixture).await;
+    let restart = || Operator::start(&plane, SPACE, &operator_env);
+    let operator =
+        rollouts::sites_are_purged_after_rollouts(&plane, &fixture, operator, restart).await;
     drop(operator);
     tasks.shutdown(Duration::from_secs(5)).await;
 }
