@@ -15,6 +15,7 @@ use super::pin::PinImages;
 use super::pod::PodOptions;
 use super::sites::AllowedSites;
 use super::tls::{ClientTls, Tls};
+use super::token::ScopedToken;
 
 /// A Shoal cluster: its super-nodes, which keep the index, and what all members share. CachePools
 /// define the nodes that cache, and CacheSites the origins.
@@ -77,6 +78,14 @@ pub struct CacheClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0))]
     pub token_revision: Option<i32>,
+    /// Further tokens for control calls. If they change, the members are restarted one by one.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 64))]
+    #[x_kube(validation = (
+        "self.all(a, a.name != 'operator' && self.exists_one(b, b.name == a.name))",
+        "each of the tokens needs a name of its own, other than operator"
+    ))]
+    pub tokens: Vec<ScopedToken>,
     /// HTTPS for clients, in addition to plain HTTP. If it is turned on or off, or names another
     /// secret, the nodes are restarted one by one.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -18,6 +18,7 @@
 //! | `content` | content by name |
 //! | `finding` | the findings in a cluster's status |
 //! | `tls` | a cluster's certificates |
+//! | `token` | a cluster's scoped tokens |
 //! | `front` | how clients reach a pool |
 //! | `mirror` | a pool's `registryMirror` |
 //! | `options` | members' options by their configuration keys |
@@ -43,6 +44,7 @@ pub mod site;
 mod site_schema;
 pub mod sites;
 pub mod tls;
+pub mod token;
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     CustomResourceDefinition, JSON,

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::common::LocalRef;
 use super::content::{ContentFilters, NamedContent};
+use super::sites::SiteClusterRef;
 
 /// A purge. It runs once: when it is Complete, no node serves the purged objects any more. Create
 /// another one to purge again.
@@ -45,8 +46,9 @@ use super::content::{ContentFilters, NamedContent};
     "a deployment fetches everything anew; leave soft out"
 ))]
 pub struct CachePurgeSpec {
-    /// The cluster.
-    pub cluster_ref: LocalRef,
+    /// The cluster. If it is in another namespace, only the CacheSites of the purge's own namespace
+    /// can be purged, and `site` is the name of such a CacheSite.
+    pub cluster_ref: SiteClusterRef,
     /// What to purge.
     #[schemars(length(min = 1, max = 1_000))]
     pub purges: Vec<PurgeItem>,

@@ -43,14 +43,14 @@ pub enum NamespacesFrom {
     Selector,
 }
 
-/// The cluster of a site.
+/// The cluster of a site or a purge.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SiteClusterRef {
     /// Its name.
     #[schemars(length(min = 1, max = 253))]
     pub name: String,
-    /// Its namespace; the site's by default. A cluster in another namespace must allow the site by
+    /// Its namespace; this object's by default. A cluster in another namespace must allow this one by
     /// `allowedSites`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]

@@ -29,6 +29,7 @@
 //! | `zones` | writes the zone of each node |
 //! | `starting` | why a pod does not start |
 //! | `run` | CachePurge and CachePrefetch |
+//! | `team_purges` | confines the CachePurges of other namespaces to their own sites |
 //! | `pin` | CachePin |
 //! | `pin_list` | lists a cluster's pins, and removes those of deleted CachePins |
 //! | `image_pins` | carries out the plan for a cluster's `pinImages` |
@@ -69,6 +70,7 @@ mod starting;
 pub mod startup_taints;
 mod steps;
 mod takeover;
+mod team_purges;
 mod zones;
 
 use http::Method;

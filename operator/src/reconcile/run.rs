@@ -10,7 +10,7 @@ use kube::{Resource, ResourceExt};
 use serde_json::{Value, json};
 use shoal_http::names::{redact_message, redact_name};
 
-use super::{NODES_TRIED_MAX, call_first_nodes, get_cluster, login, node_listeners};
+use super::{NODES_TRIED_MAX, call_first_nodes, get_cluster, login, node_listeners, team_purges};
 use crate::apply::Writable;
 use crate::clock::unix_s;
 use crate::context::{Context, Error, KubeResultExt, Result};
@@ -44,8 +44,11 @@ pub async fn purge(purge: Arc<CachePurge>, context: Arc<Context>) -> Result<Acti
         return delete_later(context, purge, at_s, spec.ttl_seconds_after_finished).await;
     }
     let outcome = async {
-        let cluster = find_cluster(context, purge, &spec.cluster_ref.name).await?;
-        let mut body = json!({ "purges": spec.purges, "soft": spec.soft });
+        let namespace =
+            spec.cluster_ref.namespace.clone().unwrap_or_else(|| names::namespace(purge));
+        let cluster = find_cluster(context, &namespace, &spec.cluster_ref.name).await?;
+        let items = team_purges::confine(context, &cluster, purge).await?;
+        let mut body = json!({ "purges": items, "soft": spec.soft });
         let content: Vec<_> = spec.purges.iter().filter_map(|it| it.name.as_deref()).collect();
         let secret = spec.login_secret_name.as_deref();
         login::add_login(context, purge, secret, &content, &mut body).await?;
@@ -113,14 +116,14 @@ fn failure_condition<K: Resource>(
 ) -> Result<ConditionUpdate> {
     let (reason, message) = match failure {
         Error::Report(why) => why,
-        Error::Call(error) if error.is_final() => {
-            let created_s = object.creation_timestamp().map_or(0, |at| at.0.as_second());
-            *finished_at = (now_s - created_s >= RETRY_REFUSED_S).then_some(now_s);
-            ("Refused", error.to_string())
-        }
+        Error::Call(error) if error.is_final() => ("Refused", error.to_string()),
         Error::Call(error) => ("Retrying", error.to_string()),
         error => return Err(error),
     };
+    if reason == "Refused" {
+        let created_s = object.creation_timestamp().map_or(0, |at| at.0.as_second());
+        *finished_at = (now_s - created_s >= RETRY_REFUSED_S).then_some(now_s);
+    }
     Ok(condition_update("Complete", false, reason, message))
 }
 
@@ -164,7 +167,8 @@ async fn fetch(
     object: &CachePrefetch,
     status: &mut PrefetchStatus,
 ) -> Result<PrefetchRunResponse> {
-    let cluster = find_cluster(context, object, &object.spec.cluster_ref.name).await?;
+    let cluster =
+        find_cluster(context, &names::namespace(object), &object.spec.cluster_ref.name).await?;
     let (Some(id), Some(asked)) = (&status.run_id, &status.asked) else {
         let spec = &object.spec;
         // Members of earlier versions refuse keys that they do not know.
@@ -227,13 +231,9 @@ fn record_prefetch_progress(
     condition_update("Complete", whole, if whole { "Fetched" } else { "Failed" }, message)
 }
 
-async fn find_cluster<K: Writable>(
-    context: &Context,
-    object: &K,
-    name: &str,
-) -> Result<CacheCluster> {
+async fn find_cluster(context: &Context, namespace: &str, name: &str) -> Result<CacheCluster> {
     let remedy = || format!("create the CacheCluster {name}, or name another in a new object");
-    let cluster = get_cluster(context, &names::namespace(object), name).await?;
+    let cluster = get_cluster(context, namespace, name).await?;
     cluster.ok_or_else(|| Error::Report(("ClusterMissing", remedy())))
 }
 

@@ -78,6 +78,9 @@ level = {level}
         copies = cluster.spec.copies,
         level = Value::from(cluster.spec.log_level.clone()),
     );
+    for token in &cluster.spec.tokens {
+        text += &format!("\n[[admin.tokens]]\n{}", toml::to_string(token)?);
+    }
     if let Some(otlp) = &cluster.spec.telemetry.otlp {
         text += &format!("\n[telemetry.otlp]\n{}", toml::to_string(otlp)?);
     }

@@ -78,6 +78,9 @@ fn hash(
     if let Some(revision) = spec.token_revision.filter(|revision| *revision > 0) {
         more["tokenRevision"] = revision.into();
     }
+    if !spec.tokens.is_empty() {
+        more["tokens"] = json!(spec.tokens);
+    }
     if spec.tls.admin_https {
         more["adminHttps"] = true.into();
     }

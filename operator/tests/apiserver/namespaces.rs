@@ -8,12 +8,13 @@ use kube::Api;
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
 use shoal_base::tasks::Tasks;
-use shoal_operator::crd::{CacheCluster, CachePool, CacheSite};
+use shoal_operator::crd::{CacheCluster, CachePool, CachePurge, CacheSite};
 
 use crate::fixture::{OperatorFixture, object, with_cluster_ref};
 use crate::members::locked;
 use crate::operator::{Operator, OperatorEnv};
 use crate::plane::{ControlPlane, eventually, namespace};
+use crate::plugin::shoal;
 
 const SPACE: &str = "spaces";
 const TEAM: &str = "spaces-team";
@@ -87,6 +88,7 @@ async fn sites_of_other_namespaces_are_served_if_the_cluster_allows_them() {
 
     the_older_site_has_the_host(&fixture).await;
     presets_bring_their_hosts(&fixture).await;
+    a_team_purges_only_its_own_site(&plane, &fixture).await;
     fixture.patch_cluster(json!({ "allowedSites": null })).await;
     eventually("removal of the site", || async {
         (!locked(&fixture.tier).sites.contains_key("spaces-team_docs")).then_some(())
@@ -159,4 +161,37 @@ async fn presets_bring_their_hosts(fixture: &OperatorFixture) {
         (hosts == ["docs.test", "upstream.test", "young.test"]).then_some(())
     })
     .await;
+}
+
+async fn a_team_purges_only_its_own_site(plane: &ControlPlane, fixture: &OperatorFixture) {
+    let purge = |line: &str| {
+        let line = format!("purge {SPACE}/demo {line}");
+        shoal(plane, TEAM, &line.split(' ').collect::<Vec<_>>())
+    };
+    purge("--site docs --deployment --yes").unwrap();
+    purge("http://docs.test/a --prefix=http://young.test/b/ --site docs --tag \"t\\ --soft")
+        .unwrap();
+    let mixed = [
+        json!({ "url": "http://docs.test/a" }),
+        json!({ "prefix": "http://young.test/b/" }),
+        json!({ "site": "spaces-team_docs", "tag": "\"t\\" }),
+    ];
+    let whole = [json!({ "site": "spaces-team_docs", "deployment": true })];
+    let sent =
+        [json!({ "purges": whole, "soft": false }), json!({ "purges": mixed, "soft": true })];
+    assert_eq!(locked(&fixture.tier).purged, sent);
+
+    for line in ["--site python --yes", "http://docs.test/a http://upstream.test/a", "image:nginx"]
+    {
+        purge(&format!("{line} --timeout 1s")).unwrap_err();
+    }
+    let purges: Api<CachePurge> = Api::namespaced(fixture.client.clone(), TEAM);
+    eventually("three refusals", || async {
+        let all = purges.list(&Default::default()).await.unwrap();
+        let conditions = all.into_iter().filter_map(|it| it.status).flat_map(|it| it.conditions);
+        (conditions.filter(|it| it.type_ == "Complete" && it.reason == "Refused").count() == 3)
+            .then_some(())
+    })
+    .await;
+    assert_eq!(locked(&fixture.tier).purged, sent);
 }

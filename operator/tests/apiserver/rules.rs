@@ -161,12 +161,20 @@ fn bad_pools() -> Vec<InvalidObject> {
 fn bad_sites_and_runs() -> Vec<InvalidObject> {
     let one = |spec: Value, part: &'static str| ("CacheSite", "a".to_owned(), spec, part);
     let bad_cluster = |spec, part| ("CacheCluster", "a".to_owned(), cluster(spec), part);
+    let token = |name, scope| json!({ "name": name, "sha256": "0".repeat(64), "scopes": [scope] });
     let purge = |item: Value| pool(json!({ "purges": [item] }));
     let run = |item: Value, part: &'static str| ("CachePurge", "a".to_owned(), purge(item), part);
     let path = json!({ "origin": "https://o.example.com/path" });
     vec![
         bad_cluster(json!({ "trustedProxies": ["10.0.0.1/8"] }), "without bits beyond the range"),
         bad_cluster(json!({ "trustedProxies": ["ingress"] }), "trustedProxies are addresses"),
+        bad_cluster(json!({ "tokens": [token("operator", "read")] }), "a name of its own"),
+        bad_cluster(
+            json!({ "tokens": [token("a", "read"), token("a", "*")] }),
+            "a name of its own",
+        ),
+        bad_cluster(json!({ "tokens": [token("a", "read:site=docs")] }), "scopes[0]"),
+        bad_cluster(json!({ "tokens": [token("a", "purge:site=a:prefix=/b")] }), "scopes[0]"),
         ("CacheSite", "s".repeat(64), site(json!({})), "choose a shorter one"),
         one(site(json!({ "origin": "ftp://origin.example.com" })), "origin is http:// or https://"),
         one(site(path), "without user, path and query"),

@@ -31,6 +31,7 @@ async fn a_web_site_works_behind_the_ingress() {
     let restart = || Operator::start(&plane, SPACE, &operator_env);
     let operator =
         rollouts::sites_are_purged_after_rollouts(&plane, &fixture, operator, restart).await;
+    scoped_tokens_reach_the_members(&plane, &fixture).await;
     drop(operator);
     tasks.shutdown(Duration::from_secs(5)).await;
 }
@@ -135,4 +136,20 @@ async fn findings_are_conditions(plane: &ControlPlane, fixture: &OperatorFixture
     locked(&fixture.tier).site_findings.clear();
     fixture.wait_for_reason("Healthy", "NoFindings").await;
     wait_for_reason(fixture, "shop", "Healthy", "NoFindings").await;
+}
+
+async fn scoped_tokens_reach_the_members(plane: &ControlPlane, fixture: &OperatorFixture) {
+    let before = fixture.pods("node").await;
+    let scopes = ["read", "purge:site=team_docs", r#"purge:site=shop:prefix=/"a"/"#];
+    let token = json!({ "name": "ci", "sha256": "ab".repeat(32), "scopes": scopes });
+    fixture.patch_cluster(json!({ "tokens": [token] })).await;
+    eventually("a new node", || async {
+        fixture.pods("node").await.iter().any(|pod| !before.contains(pod)).then_some(())
+    })
+    .await;
+    let map: Value =
+        fixture.kubectl(plane, "get configmap demo-config -o json").unwrap().parse().unwrap();
+    let config: Value = toml::from_str(map["data"]["shoal.toml"].as_str().unwrap()).unwrap();
+    assert_eq!(config["admin"]["tokens"][0]["name"], "operator");
+    assert_eq!(config["admin"]["tokens"][1], token);
 }
