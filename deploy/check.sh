@@ -102,6 +102,16 @@ ends_beside_sidecars() {
     done
 }
 
+# `helm test` requests a site as its Ingress would, if that must end in a redirect loop.
+tests_for_loop() { # WANTED HELM_ARGUMENT...
+    local wanted=$1 found=no
+    shift
+    helm template shoal "$chart" --kube-version 1.35.0 --values "$chart/ci/web-site.yaml" "$@" \
+        --show-only templates/tests/status.yaml >"$work/test" || return
+    ! grep -qF -- --fail-on=301,308 "$work/test" || found=yes
+    [ "$found" = "$wanted" ]
+}
+
 # The load test's job says where its report is left: in its log, or on the claim.
 leaves_report() { # VALUES_FILE WORDS...
     local values=$1 word
@@ -270,6 +280,12 @@ for release in "$here"/../ci/compat/[0-9]*; do
     check "values of $(basename "$release")" accepts_release "$release"
 done
 
+untrusted=(--set-json 'cluster.spec.trustedProxies=[]')
+check "helm test: a trusted proxy" tests_for_loop no
+check "helm test: no trusted proxy" tests_for_loop yes "${untrusted[@]}"
+check "helm test: the site's own proxy" tests_for_loop no "${untrusted[@]}" \
+    --set 'sites.shop.forwarded.trust={10.0.0.1}'
+check "helm test: an unpublished site" tests_for_loop no "${untrusted[@]}" --set sites.shop.publish=false
 check "sidecars" ends_beside_sidecars
 check "load test: a scenario's page is in the log" leaves_report \
     "$chart/ci/load-test-scenario.yaml" play purge-storm --admin=http://shoal-super.team-a.svc:9400 --json --html=- \

@@ -1,5 +1,6 @@
 //! Tests the kubectl plugin.
 
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
@@ -12,17 +13,58 @@ use crate::plane::{ControlPlane, eventually, programs};
 
 /// Runs `kubectl shoal`. Returns its output, as an error if it failed.
 pub(crate) fn shoal(plane: &ControlPlane, space: &str, args: &[&str]) -> Result<String, String> {
+    run_plugin(plane, &programs(), space, args)
+}
+
+/// Runs the plugin with the `kubectl` in `folder`.
+fn run_plugin(
+    plane: &ControlPlane,
+    folder: &Path,
+    space: &str,
+    args: &[&str],
+) -> Result<String, String> {
     let path = std::env::var("PATH").unwrap_or_default();
     let plugin = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/kubectl-shoal");
     let output = Command::new(plugin)
         .args(args)
         .args(["--namespace", space])
-        .env("PATH", format!("{}:{path}", programs().display()))
+        .env("PATH", format!("{}:{path}", folder.display()))
         .env("KUBECONFIG", plane.file("kubeconfig"))
         .output()
         .unwrap();
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     if output.status.success() { Ok(text) } else { Err(text) }
+}
+
+/// No kubelet runs, so a wrapper prints the arguments of `kubectl exec` and its input.
+pub(crate) fn explain_runs_get_in_a_node(plane: &ControlPlane, fixture: &OperatorFixture) {
+    let folder = tempfile::tempdir().unwrap();
+    let wrapper = folder.path().join("kubectl");
+    let script = format!(
+        "#!/bin/sh\ncase \"$*\" in *' exec '*) echo \"$*\"; exec cat;; esac\nexec '{}/kubectl' \"$@\"\n",
+        programs().display()
+    );
+    std::fs::write(&wrapper, script).unwrap();
+    std::fs::set_permissions(&wrapper, std::fs::Permissions::from_mode(0o755)).unwrap();
+    let explain = |args: &[&str]| run_plugin(plane, folder.path(), fixture.space, args);
+
+    let output = explain(&["explain", "https://shop.test/a", "-H", "Cookie: a=1"]).unwrap();
+    let (command, token) = output.split_once('\n').unwrap();
+    assert!(token.len() >= 32 && !command.contains(token), "{output}");
+    assert!(
+        command.contains("--container=shoal edge-") && command.contains("--connect-to=127.77."),
+        "{command}"
+    );
+    assert!(
+        command.ends_with("X-Forwarded-Proto: https -H Cookie: a=1 http://shop.test/a"),
+        "{command}"
+    );
+    assert!(
+        explain(&["explain", "other", "http://shop.test/"])
+            .unwrap_err()
+            .contains("no node is ready")
+    );
+    assert!(explain(&["explain", "demo"]).unwrap_err().contains("needs a URL"));
 }
 
 pub(crate) async fn commands_work(plane: &ControlPlane, fixture: &OperatorFixture) {

@@ -11,7 +11,7 @@ use crate::fixture::{OperatorFixture, object, with_cluster_ref};
 use crate::members::locked;
 use crate::operator::Operator;
 use crate::plane::{ControlPlane, eventually};
-use crate::plugin::shoal;
+use crate::plugin::{explain_runs_get_in_a_node, shoal};
 use crate::rollouts;
 
 const SPACE: &str = "web-sites";
@@ -28,6 +28,7 @@ async fn a_web_site_works_behind_the_ingress() {
     only_public_hosts_are_published(&fixture).await;
     sites_trust_the_proxies_of_their_cluster(&fixture).await;
     findings_are_conditions(&plane, &fixture).await;
+    explain_runs_get_in_a_node(&plane, &fixture);
     let restart = || Operator::start(&plane, SPACE, &operator_env);
     let operator =
         rollouts::sites_are_purged_after_rollouts(&plane, &fixture, operator, restart).await;

@@ -42,6 +42,7 @@ spec:
     {{- with include "shoal.demoOrigin" . }}
     {{- $hosts = append $hosts . }}
     {{- end }}
+    {{- $looping := include "shoal.loopingHost" . }}
     - name: {{ $check }}
       image: {{ include "shoal.image" (list . .Values.image) }}
       {{- with .Values.image.pullPolicy }}
@@ -60,7 +61,12 @@ spec:
         - get
         - --head
         - --connect-to={{ $service }}:80
-        {{- if $url }}
+        {{- if $looping }}
+        # As the pool's proxy sends it. No proxy is trusted, so this fails: set cluster.spec.trustedProxies.
+        - "--header=X-Forwarded-Proto: https"
+        - --fail-on=301,308
+        {{- $url = printf "http://%s/" $looping }}
+        {{- else if $url }}
         - --fail
         {{- end }}
         - {{ $url | default (printf "http://%s/" (first $hosts | default $service | replace "*" "test")) | quote }}
