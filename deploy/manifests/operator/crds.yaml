@@ -21,6 +21,9 @@ spec:
     - jsonPath: .status.conditions[?(@.type=="Ready")].status
       name: Ready
       type: string
+    - jsonPath: .status.conditions[?(@.type=="Healthy")].status
+      name: Healthy
+      type: string
     - jsonPath: .status.quorum
       name: Quorum
       type: string
@@ -1584,6 +1587,63 @@ spec:
                 minimum: 0.0
                 nullable: true
                 type: integer
+              tokens:
+                description: >-
+                  Further tokens for control calls. If they change, the members are restarted one
+                  by one.
+                items:
+                  description: >-
+                    A token for control calls. The fields are those of `admin.tokens` in the
+                    members' configuration.
+                  properties:
+                    name:
+                      description: The caller's name in logs and in the history.
+                      maxLength: 63
+                      minLength: 1
+                      pattern: ^[-.0-9A-Z_a-z]+$
+                      type: string
+                    scopes:
+                      description: |-
+                        What it allows, such as `read` or `purge:site=docs`. A site of another namespace is called
+                        `NAMESPACE_NAME`.
+                      items:
+                        maxLength: 512
+                        pattern: >-
+                          ^([*]|members|verify|drain|recover|read|sites(:site=[-.0-9A-Z_a-z]+)?|(purge|prefetch)(:site=[-.0-9A-Z_a-z]+(:prefix=/([!-~]*/)?)?)?)$
+                        type: string
+                      maxItems: 64
+                      minItems: 1
+                      type: array
+                    sha256:
+                      description: The token's hash, from `printf %s "$TOKEN" | sha256sum`.
+                      maxLength: 64
+                      pattern: ^[0-9a-f]{64}$
+                      type: string
+                  required:
+                  - name
+                  - scopes
+                  - sha256
+                  type: object
+                maxItems: 64
+                type: array
+                x-kubernetes-validations:
+                - message: each of the tokens needs a name of its own, other than operator
+                  rule: self.all(a, a.name != 'operator' && self.exists_one(b, b.name == a.name))
+              trustedProxies:
+                description: |-
+                  The address ranges of the ingress proxies and load balancers in front of the nodes, such as the
+                  pods' range. They are the `forwarded.trust` of every CacheSite that does not set its own.
+                items:
+                  maxLength: 49
+                  minLength: 2
+                  type: string
+                maxItems: 64
+                type: array
+                x-kubernetes-validations:
+                - message: >-
+                    trustedProxies are addresses, or ranges such as 10.244.0.0/16 without bits
+                    beyond the range
+                  rule: "self.all(r, isCIDR(r) ? cidr(r) == cidr(r).masked() : isIP(r))"
               upgrade:
                 default:
                   minReadySeconds: 10
@@ -1641,9 +1701,9 @@ spec:
                 nullable: true
                 type: string
               conditions:
-                description: >-
-                  Ready, Available, Progressing, Degraded, QuorumAtRisk, Paused,
-                  RecoveryRequired, VolumesDiffer.
+                description: |-
+                  Ready, Available, Progressing, Degraded, Healthy, QuorumAtRisk, Paused, RecoveryRequired,
+                  Reporting, VolumesDiffer.
                 items:
                   description: >-
                     Condition contains details for one aspect of the current state of this API
@@ -1693,6 +1753,29 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              findings:
+                description: The warnings of `shoal status` and the operator, the most urgent first.
+                items:
+                  description: A problem of a cluster, or of one of its sites.
+                  properties:
+                    code:
+                      default: ""
+                      description: Its code in `shoal status --json`, such as `site_loops`.
+                      type: string
+                    critical:
+                      default: false
+                      description: Whether it needs attention now.
+                      type: boolean
+                    message:
+                      default: ""
+                      description: The cause and the remedy. `shoal status` also has the figures.
+                      type: string
+                    site:
+                      description: The site, by its name in the cluster.
+                      nullable: true
+                      type: string
+                  type: object
+                type: array
               founded:
                 default: false
                 description: Whether the tier was founded. This happens only once.
@@ -1751,7 +1834,9 @@ spec:
                   type: object
                 type: array
               quorum:
-                description: "Voters that are up, and all voters: `3/3`."
+                description: |-
+                  Voters that are up, and all voters: `3/3`. The first is `?` while running super-nodes do not
+                  report it.
                 nullable: true
                 type: string
               recovery:
@@ -2498,7 +2583,7 @@ spec:
                     type: integer
                 type: object
               gateways:
-                description: The Gateways that route the hosts of all sites to this pool.
+                description: The Gateways that route the sites' published hosts to this pool.
                 items:
                   description: A Gateway to which the HTTPRoute `POOL-edge` is attached.
                   properties:
@@ -2576,7 +2661,7 @@ spec:
                 - message: "image needs exactly one of tag and digest: set the digest where you have it"
                   rule: has(self.tag) != has(self.digest)
               ingress:
-                description: An Ingress to this pool with the hosts of all sites.
+                description: An Ingress to this pool with the sites' published hosts.
                 nullable: true
                 properties:
                   annotations:
@@ -2591,9 +2676,9 @@ spec:
                     nullable: true
                     type: string
                   tlsSecretName:
-                    description: >-
-                      The Secret with the certificate for all hosts. Without one, the Ingress only
-                      has plain HTTP.
+                    description: |-
+                      The Secret with the certificate for the sites that name none. Without one, those only have plain
+                      HTTP.
                     maxLength: 253
                     minLength: 1
                     nullable: true
@@ -4264,12 +4349,22 @@ spec:
               another one to purge again.
             properties:
               clusterRef:
-                description: The cluster.
+                description: |-
+                  The cluster. If it is in another namespace, only the CacheSites of the purge's own namespace
+                  can be purged, and `site` is the name of such a CacheSite.
                 properties:
                   name:
                     description: Its name.
                     maxLength: 253
                     minLength: 1
+                    type: string
+                  namespace:
+                    description: |-
+                      Its namespace; this object's by default. A cluster in another namespace must allow this one by
+                      `allowedSites`.
+                    maxLength: 63
+                    minLength: 1
+                    nullable: true
                     type: string
                 required:
                 - name
@@ -4287,6 +4382,12 @@ spec:
                 items:
                   description: A URL, a prefix, a tag of a site, a whole site, or content by name.
                   properties:
+                    deployment:
+                      description: |-
+                        With only `site`: the site was deployed. Everything is fetched anew, but scripts, styles and fonts
+                        that its origin no longer has are served for another day.
+                      nullable: true
+                      type: boolean
                     exclude:
                       description: Globs of the files to leave out.
                       items:
@@ -4353,6 +4454,8 @@ spec:
                       name one of url, prefix and site, or set name; tag goes with site, and
                       platforms, include and exclude go with name
                     rule: "has(self.name) ? !has(self.url) && !has(self.prefix) && !has(self.tag) : [has(self.url), has(self.prefix), has(self.site)].filter(x, x).size() == 1 && (!has(self.tag) || has(self.site)) && !has(self.platforms) && !has(self.include) && !has(self.exclude)"
+                  - message: deployment purges a whole site; set it with site alone
+                    rule: "!has(self.deployment) || has(self.site) && !has(self.tag) && !has(self.name)"
                 maxItems: 1000
                 minItems: 1
                 type: array
@@ -4375,6 +4478,8 @@ spec:
             x-kubernetes-validations:
             - message: a purge runs once and cannot change; make a new CachePurge
               rule: self == oldSelf
+            - message: a deployment fetches everything anew; leave soft out
+              rule: "!has(self.soft) || !self.soft || self.purges.all(p, !has(p.deployment) || !p.deployment)"
           status:
             description: The result of a purge.
             nullable: true
@@ -4502,6 +4607,9 @@ spec:
     - jsonPath: .status.conditions[?(@.type=="Ready")].status
       name: Ready
       type: string
+    - jsonPath: .status.conditions[?(@.type=="Healthy")].status
+      name: Healthy
+      type: string
     - jsonPath: .status.conditions[?(@.type=="Ready")].message
       name: Status
       type: string
@@ -4548,6 +4656,56 @@ spec:
                 minimum: 1.0
                 nullable: true
                 x-kubernetes-int-or-string: true
+              browserTtl:
+                description: See `browser_ttl`.
+                nullable: true
+                properties:
+                  filesS:
+                    description: See `browser_ttl`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  files_s:
+                    description: See `browser_ttl`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  pagesS:
+                    description: See `browser_ttl`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  pages_s:
+                    description: See `browser_ttl`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                type: object
+              browser_ttl:
+                description: The lifetimes that browsers get if the origin states none.
+                nullable: true
+                properties:
+                  filesS:
+                    description: See `files_s`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  files_s:
+                    description: For the paths of `files`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  pagesS:
+                    description: See `pages_s`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  pages_s:
+                    description: For all other paths.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                type: object
               budget:
                 description: Limits for the requests of all nodes together to the origin.
                 nullable: true
@@ -4700,6 +4858,14 @@ spec:
                     nullable: true
                     type: array
                 type: object
+              certificate:
+                description: >-
+                  The Secret with the certificate that the pools' Ingresses show for the site's
+                  hosts, instead of their `tlsSecretName`. Only for sites in the cluster's namespace.
+                maxLength: 253
+                nullable: true
+                pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                type: string
               clientDirectives:
                 description: See `client_directives`.
                 enum:
@@ -4844,7 +5010,7 @@ spec:
                     type: string
                   namespace:
                     description: |-
-                      Its namespace; the site's by default. A cluster in another namespace must allow the site by
+                      Its namespace; this object's by default. A cluster in another namespace must allow this one by
                       `allowedSites`.
                     maxLength: 63
                     minLength: 1
@@ -4938,6 +5104,12 @@ spec:
                     type: array
                   keep:
                     description: The only cookies that stay in requests that use the cache; `[]` removes all.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
+                  strip:
+                    description: Cookies to remove only from requests that use the cache.
                     items:
                       type: string
                     nullable: true
@@ -5040,6 +5212,14 @@ spec:
                     nullable: true
                     type: array
                 type: object
+              deployment:
+                description: >-
+                  The Deployment in the site's namespace that runs its origin. When the last old
+                  pod of a rollout has gone, the operator makes a deployment purge of the site.
+                maxLength: 253
+                nullable: true
+                pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                type: string
               digests:
                 description: Verify content against the SHA-256 digest in its URL or headers.
                 nullable: true
@@ -5055,6 +5235,45 @@ spec:
                   type: string
                 description: HTML for the errors that Shoal generates, by status, such as `502` or `5xx`.
                 nullable: true
+                type: object
+              files:
+                description: Which paths are files, and their lifetimes; none by default.
+                nullable: true
+                properties:
+                  defaultS:
+                    description: See `default_s`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  default_s:
+                    description: Lifetime of a file if the origin states none, instead of `ttl.default_s`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  extensions:
+                    description: The extensions of files, such as `css`, in any folder and letter case.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
+                  noCacheS:
+                    description: See `no_cache_s`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  no_cache_s:
+                    description: >-
+                      Lifetime of a style, script or font that has `Last-Modified`, and `no-cache` or
+                      `max-age=0`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  paths:
+                    description: Further paths of files; `*` matches any text.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
                 type: object
               firstByteTimeoutMs:
                 description: See `first_byte_timeout_ms`.
@@ -5220,7 +5439,9 @@ spec:
                     nullable: true
                     type: array
                   ignore:
-                    description: Query parameters to leave out; `*` matches any text.
+                    description: >-
+                      Query parameters to leave out; `*` matches any text, and `@tracking` those of
+                      campaigns.
                     items:
                       type: string
                     nullable: true
@@ -5420,6 +5641,21 @@ spec:
                     nullable: true
                     type: string
                 type: object
+              pages:
+                description: The pages for folders and for unknown paths.
+                nullable: true
+                properties:
+                  fallback:
+                    description: The page for all unknown paths except those of `files`, such as `/index.html`.
+                    nullable: true
+                    type: string
+                  index:
+                    description: >-
+                      The file that stands for a folder in a bucket, such as `index.html`; `""` for
+                      none.
+                    nullable: true
+                    type: string
+                type: object
               parts:
                 description: "Which large objects are stored in parts: none (`off`), those first requested by range (`ranges`), or `all`. Default: \"ranges\"."
                 enum:
@@ -5451,6 +5687,56 @@ spec:
                       minimum: 0.0
                       nullable: true
                       x-kubernetes-int-or-string: true
+                    browserTtl:
+                      description: See `browser_ttl`.
+                      nullable: true
+                      properties:
+                        filesS:
+                          description: See `browser_ttl`.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
+                        files_s:
+                          description: See `browser_ttl`.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
+                        pagesS:
+                          description: See `browser_ttl`.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
+                        pages_s:
+                          description: See `browser_ttl`.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
+                      type: object
+                    browser_ttl:
+                      description: Replaces the site's `browser_ttl`.
+                      nullable: true
+                      properties:
+                        filesS:
+                          description: See `files_s`.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
+                        files_s:
+                          description: For the paths of `files`.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
+                        pagesS:
+                          description: See `pages_s`.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
+                        pages_s:
+                          description: For all other paths.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
+                      type: object
                     budget:
                       description: >-
                         A budget of its own, with the site's limits where it sets none; `{}` for no
@@ -5801,7 +6087,9 @@ spec:
                       nullable: true
                       x-kubernetes-int-or-string: true
                     cookies:
-                      description: Replaces the site's `cookies`, but keeps its `bypass`, `drop` and `keep`.
+                      description: >-
+                        Replaces the site's `cookies`, but keeps its `bypass`, `drop`, `strip` and
+                        `keep`.
                       nullable: true
                       properties:
                         bypass:
@@ -5828,6 +6116,14 @@ spec:
                           description: >-
                             The only cookies that stay in requests that use the cache, instead of the
                             site's; `[]` removes all.
+                          items:
+                            type: string
+                          nullable: true
+                          type: array
+                        strip:
+                          description: >-
+                            Further cookies to remove from requests that use the cache; `[]` for none, not
+                            even the site's.
                           items:
                             type: string
                           nullable: true
@@ -5859,6 +6155,45 @@ spec:
                         type: string
                       nullable: true
                       type: array
+                    files:
+                      description: Replaces the site's `files`.
+                      nullable: true
+                      properties:
+                        defaultS:
+                          description: See `default_s`.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
+                        default_s:
+                          description: Lifetime of a file if the origin states none, instead of `ttl.default_s`.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
+                        extensions:
+                          description: The extensions of files, such as `css`, in any folder and letter case.
+                          items:
+                            type: string
+                          nullable: true
+                          type: array
+                        noCacheS:
+                          description: See `no_cache_s`.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
+                        no_cache_s:
+                          description: >-
+                            Lifetime of a style, script or font that has `Last-Modified`, and `no-cache` or
+                            `max-age=0`.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
+                        paths:
+                          description: Further paths of files; `*` matches any text.
+                          items:
+                            type: string
+                          nullable: true
+                          type: array
+                      type: object
                     firstByteTimeoutMs:
                       description: See `first_byte_timeout_ms`.
                       minimum: 0.0
@@ -6005,6 +6340,21 @@ spec:
                       description: Replaces the site's `origin_path`.
                       nullable: true
                       type: string
+                    pages:
+                      description: Replaces the site's `pages`.
+                      nullable: true
+                      properties:
+                        fallback:
+                          description: The page for all unknown paths except those of `files`, such as `/index.html`.
+                          nullable: true
+                          type: string
+                        index:
+                          description: >-
+                            The file that stands for a folder in a bucket, such as `index.html`; `""` for
+                            none.
+                          nullable: true
+                          type: string
+                      type: object
                     parts:
                       allOf:
                       - enum:
@@ -6283,12 +6633,19 @@ spec:
                 type: array
               preset:
                 description: >-
-                  The kind of upstream, such as `registry` or `pypi`. Its settings fill in unset
-                  keys.
+                  The kind of upstream, such as `app`, `registry` or `pypi`. Its settings fill in
+                  unset keys.
                 maxLength: 64
                 minLength: 1
                 nullable: true
                 type: string
+              publish:
+                description: >-
+                  Whether the pools' Ingresses and routes list the site's hosts. By default they
+                  list all except short names of Services, such as `cdn`, which need `true`. They
+                  never list names under `.svc`.
+                nullable: true
+                type: boolean
               purge:
                 description: >-
                   Who may use the methods `PURGE` and `BAN`, and who receives tags; nobody by
@@ -6740,7 +7097,7 @@ spec:
                 format: int32
                 type: integer
               conditions:
-                description: Ready, OriginResolves.
+                description: Ready, OriginResolves, Published, Healthy, Deployed.
                 items:
                   description: >-
                     Condition contains details for one aspect of the current state of this API
@@ -6795,6 +7152,10 @@ spec:
                 format: int64
                 nullable: true
                 type: integer
+              purgedRollout:
+                description: "The last rollout after which the site was purged: the Deployment's UID, `/`, and its revision."
+                nullable: true
+                type: string
               revision:
                 description: The site's revision in the cluster.
                 format: int64

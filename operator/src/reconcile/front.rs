@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::parts::ReconcileParts;
 use super::publication;
-use crate::context::{Error, KubeResultExt, Result};
+use crate::context::{Error, KubeResultExt};
 use crate::crd::{CacheCluster, CachePool};
 use crate::resources::foreign::HTTPRoute;
 use crate::resources::front::{self, PublishedHosts};

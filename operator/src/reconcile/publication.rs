@@ -258,7 +258,11 @@ mod tests {
     fn build_site(name: &str, mut spec: Value) -> CacheSite {
         spec["clusterRef"] = json!({ "name": "cdn" });
         let metadata = json!({ "name": name, "namespace": "app" });
-        serde_json::from_value(json!({ "metadata": metadata, "spec": spec })).unwrap()
+        serde_json::from_value(json!({
+            "apiVersion": "shoal.dev/v1alpha1", "kind": "CacheSite",
+            "metadata": metadata, "spec": spec,
+        }))
+        .unwrap()
     }
 
     fn build_names() -> InternalNames {
