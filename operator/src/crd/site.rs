@@ -34,6 +34,8 @@ use super::sites::SiteClusterRef;
     printcolumn(name = "Hosts", type_ = "string", json_path = ".spec.hosts", priority = 1),
     printcolumn(name = "Ready", type_ = "string",
         json_path = ".status.conditions[?(@.type==\"Ready\")].status"),
+    printcolumn(name = "Healthy", type_ = "string",
+        json_path = ".status.conditions[?(@.type==\"Healthy\")].status"),
     printcolumn(name = "Status", type_ = "string",
         json_path = ".status.conditions[?(@.type==\"Ready\")].message"),
     printcolumn(name = "Revision", type_ = "integer", json_path = ".status.revision",
@@ -53,6 +55,15 @@ pub struct CacheSiteSpec {
     /// The site's `origin`; `None` if the preset fills it in.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub origin: Option<String>,
+    /// Whether the pools' Ingresses and routes list its hosts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub publish: Option<bool>,
+    /// The Secret with its certificate for the pools' Ingresses.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub certificate: Option<String>,
+    /// The Deployment after whose rollouts the site is purged.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deployment: Option<String>,
     /// All other fields, as written. They are not parsed, because that would add defaults, which
     /// override a preset.
     #[serde(flatten)]
@@ -137,7 +148,10 @@ pub struct SiteStatus {
     /// Nodes that do not serve it yet.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub waiting_for: Vec<String>,
-    /// Ready, OriginResolves.
+    /// The last rollout after which the site was purged: the Deployment's UID, `/`, and its revision.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub purged_rollout: Option<String>,
+    /// Ready, OriginResolves, Published, Healthy, Deployed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "super::common::conditions")]
     pub conditions: Vec<Condition>,

@@ -16,21 +16,25 @@
 //! | `startup_taints` | removes the startup taint of Kubernetes nodes |
 //! | `pool` | CachePool |
 //! | `front` | services, Ingresses and routes of pools |
+//! | `publication` | which hosts those list, and what a CacheSite reports about that |
 //! | `nodes` | carries out the steps of a pool's plan |
 //! | `renewals` | which certificates of a pool's nodes are read |
 //! | `machines` | the DaemonSet and the Kubernetes nodes of a pool with `perMachine` |
 //! | `mirror` | reports a `registryMirror` that pulls do not go through |
 //! | `scaling` | the number of nodes of a pool with autoscaling |
 //! | `site` | CacheSite |
+//! | `rollout` | purges a site after a rollout of its Deployment |
 //! | `listed` | the list of a cluster's sites, and which sites it accepts |
 //! | `takeover` | keeps a site from taking the clients of another namespace |
 //! | `zones` | writes the zone of each node |
 //! | `starting` | why a pod does not start |
 //! | `run` | CachePurge and CachePrefetch |
+//! | `team_purges` | confines the CachePurges of other namespaces to their own sites |
 //! | `pin` | CachePin |
 //! | `pin_list` | lists a cluster's pins, and removes those of deleted CachePins |
 //! | `image_pins` | carries out the plan for a cluster's `pinImages` |
 //! | `login` | reads the Secret of `loginSecretName` |
+//! | `findings` | the condition Healthy of clusters and sites |
 //! | `failures` | reports failures in conditions |
 //! | `earlier_releases` | updates or deletes the objects of earlier releases |
 
@@ -43,6 +47,7 @@ pub mod cluster;
 mod departures;
 mod earlier_releases;
 pub mod failures;
+pub mod findings;
 mod front;
 mod image_pins;
 pub mod listed;
@@ -55,7 +60,9 @@ mod parts;
 pub mod pin;
 pub mod pin_list;
 pub mod pool;
+pub mod publication;
 pub mod renewals;
+mod rollout;
 pub mod run;
 mod scaling;
 pub mod site;
@@ -63,6 +70,7 @@ mod starting;
 pub mod startup_taints;
 mod steps;
 mod takeover;
+mod team_purges;
 mod zones;
 
 use http::Method;
