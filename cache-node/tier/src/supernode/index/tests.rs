@@ -8,7 +8,7 @@ use std::path::Path;
 use proptest::prelude::*;
 use rocksdb::{DB, IteratorMode, Options};
 use shoal_proto::limits::{ANNOUNCE_CHANGES_MAX, CHUNKS_MAX};
-use shoal_proto::wire::v1::{command::Command, fence_matcher::Matcher};
+use shoal_proto::wire::v1::{FenceMatcher, command::Command, fence_matcher::Matcher};
 
 use super::*;
 
@@ -109,19 +109,11 @@ fn cleanup_commands(index: &Index) -> Vec<Command> {
 }
 
 fn fence_key(k: u8) -> Command {
-    Command::Fence(v1::FenceMatcher {
-        matcher: Some(Matcher::Key(key(k).to_wire())),
-        soft: false,
-        deployed_at_s: 0,
-    })
+    Command::Fence(FenceMatcher { matcher: Some(Matcher::Key(key(k).to_wire())), ..<_>::default() })
 }
 
 fn fence_site(site: &str) -> Command {
-    Command::Fence(v1::FenceMatcher {
-        matcher: Some(Matcher::Site(site.into())),
-        soft: false,
-        deployed_at_s: 0,
-    })
+    Command::Fence(FenceMatcher { matcher: Some(Matcher::Site(site.into())), ..<_>::default() })
 }
 
 fn change_sites(base: u64, put: &[&str], drop: &[&str]) -> Command {
