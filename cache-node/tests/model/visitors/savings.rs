@@ -65,7 +65,7 @@ fn find_copy<'a>(log: &'a StoryLog, call: &VisitorCall) -> Option<KnownCopy<'a>>
     };
     let mut candidates = log.fetches.iter().filter(replaces_copy);
     let fetch = candidates.rfind(|fetch| log.is_same_variant(fetch, call))?;
-    let terms = log.find_shared_terms(fetch)?;
+    let terms = log.find_shared_terms(fetch).filter(|it| !log.needs_own_page(call, *it))?;
     let cause = log.find_cause(fetch)?;
     let [fetched, wanted] = [cause, call].map(|it| it.request.headers.get("accept-encoding"));
     let is_stored = cause.request.method == "GET"
