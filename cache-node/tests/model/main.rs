@@ -1,7 +1,7 @@
 //! The model test of the edge: whatever Shoal answers, the origin would have given that client
 //! within the time that the rules allow.
 //!
-//! Each seed generates one scenario of each of three families. Their steps run against real nodes and
+//! Each seed generates one scenario of each of four families. Their steps run against real nodes and
 //! mock hosts on loopback, an oracle judges the recorded history, and a failing scenario is shrunk
 //! (`family.rs`). A seed fixes the scenario, but not the order of concurrent requests.
 //!
@@ -10,6 +10,7 @@
 //! | upstreams | registries, hubs, buckets and their quirks; ranges, conditions, time and failures | `generate.rs`, `catalogue/`, `oracle/` |
 //! | sites | every key of a site; spellings of paths, hosts, headers and cookies; proxies and chains | `sites/` |
 //! | visitors | lifetimes, ages, variants, crowds, and what CDNs and browsers add; it also judges the cost | `visitors/` |
+//! | web sites | the web presets; public and protected files, placeholders and pages | `web_sites/` |
 //!
 //! `survival/` is a further test, with a cluster per seed: pins under outages, restarts and damage.
 //!
@@ -64,6 +65,7 @@ mod shrink;
 mod sites;
 mod survival;
 mod visitors;
+mod web_sites;
 mod wire;
 mod world;
 
@@ -74,6 +76,7 @@ use family::run_seeds;
 use run::GeneratedUpstreams;
 use sites::GeneratedSites;
 use visitors::GeneratedVisitors;
+use web_sites::GeneratedWebSites;
 
 const SEEDS_DEFAULT: u64 = 1000;
 /// By default, one in this many seeds also runs with pins.
@@ -127,6 +130,13 @@ async fn every_response_of_a_generated_site_is_for_its_client() {
 async fn every_response_to_a_visitor_costs_no_more_than_it_must() {
     let cluster = ModelCluster::start_empty(102).await;
     run_seeds::<GeneratedVisitors>(&cluster).await;
+    cluster.assert_clean_logs();
+}
+
+#[tokio::test]
+async fn every_response_of_a_web_preset_is_its_visitors_own() {
+    let cluster = ModelCluster::start_empty(109).await;
+    run_seeds::<GeneratedWebSites>(&cluster).await;
     cluster.assert_clean_logs();
 }
 

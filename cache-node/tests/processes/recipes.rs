@@ -1,4 +1,4 @@
-//! Runs the recipes of `docs/sites.md` and `docs/cdn.md` as written, against origins that send the
+//! Runs the recipes of `docs/web-sites.md` and `docs/cdn.md` as written, against origins that send the
 //! headers of each kind of application. `make clients` runs four of them with the real applications.
 
 use std::fs;
@@ -43,7 +43,7 @@ impl<'a> RecipeSite<'a> {
     /// Sets the recipe `name`, with loopback instead of its addresses.
     fn set(cluster: &'a Cluster, name: &str, origin: &ScriptedOrigin) -> Self {
         let start = format!("[[site]]\nname = \"{name}\"\n");
-        let pages = ["../docs/sites.md", "../docs/cdn.md"].map(Path::new);
+        let pages = ["../docs/web-sites.md", "../docs/cdn.md"].map(Path::new);
         let blocks: Vec<_> = pages.into_iter().flat_map(read_fenced_blocks).collect();
         let recipe = blocks.iter().rfind(|block| block.text.starts_with(&start)).unwrap();
         let file: Value = toml::from_str(&recipe.text.replace("10.0.0.9", "127.0.0.1")).unwrap();
@@ -129,7 +129,7 @@ fn remaining_ttl_s(reply: &Reply) -> i64 {
     rest.split(';').next().unwrap().parse().unwrap()
 }
 
-/// Responds with a page that shows the request, and how many came before it.
+/// Responds with a page or a file that shows the request, and how many came before it.
 fn echo(
     request: &ScriptedRequest,
     out: &mut TcpStream,
@@ -138,30 +138,37 @@ fn echo(
 ) -> std::io::Result<AfterReply> {
     let padding = " ".repeat(PADDING_BYTES);
     let body = format!("version {}\n{}{padding}", request.earlier_requests, request.head);
-    let head = format!("content-type: text/html\r\ncontent-length: {}\r\n{lines}", body.len());
+    let kind = match request.target.rsplit('.').next() {
+        Some("css") => "text/css",
+        Some("js") => "text/javascript",
+        _ => "text/html",
+    };
+    let head = format!("content-type: {kind}\r\ncontent-length: {}\r\n{lines}", body.len());
     out.write_all(format!("HTTP/1.1 {status} X\r\n{head}\r\n{body}").as_bytes())?;
     Ok(AfterReply::Keep)
 }
 
 fn check_static_site(cluster: &Cluster) {
     let origin = ScriptedOrigin::start(|request, out| match request.target.as_str() {
-        "/www/down.html" => Ok(AfterReply::Reset),
         "/www/outage.html" if request.earlier_requests > 0 => echo(request, out, 503, ""),
         _ => echo(request, out, 200, ""),
     });
     let site = RecipeSite::set(cluster, "www", &origin);
     site.assert_shared_by_guests("/page-", "");
-    site.assert_redirects_to_https();
-    let first = site.get("/a.html?from=mail", &[("cookie", "_ga=1")]);
+    let first = site.get("/a.html?utm_source=mail", &[("cookie", "_ga=1")]);
     assert!(text(&first).contains("get /www/a.html http/1.1"), "{}", text(&first));
     assert!(!text(&first).contains("_ga"), "{}", text(&first));
-    assert!(remaining_ttl_s(&site.get_hit("/a.html", &[])) <= 300);
-    assert!(remaining_ttl_s(&site.get_hit("/assets/app.1f3c.js", &[])) > 86_400);
+    for (target, ttl_s, control) in [("/a.html", 300, "max-age=0"), ("/a.js", 3600, "max-age=3600")]
+    {
+        let hit = site.get_hit(target, &[]);
+        assert!((ttl_s / 2..=ttl_s).contains(&remaining_ttl_s(&hit)), "{:?}", hit.head);
+        let renewal = site.get(target, &[("if-none-match", "*")]);
+        assert_eq!(renewal.head.status, 304);
+        assert_eq!([&hit, &renewal].map(|it| it.head.header("cache-control")), [control; 2]);
+    }
     for coding in ["br", "zstd", "gzip"] {
         site.await_coding("/a.html", coding);
     }
-    let failed = site.get("/down.html", &[]);
-    assert_eq!((failed.head.status, text(&failed)), (502, "<h1>We will be back soon</h1>"));
 
     // A purge that overtakes the fill would leave no stale copy.
     let page = site.get("/a.html", &[]);
@@ -171,6 +178,33 @@ fn check_static_site(cluster: &Cluster) {
     assert_eq!(purged.code, Some(0), "{}", purged.errors);
     assert_ne!(text(&site.get("/a.html", &[])), text(&page));
     assert_eq!(text(&site.get("/outage.html", &[])), text(&before_outage));
+}
+
+#[test]
+fn the_static_preset_serves_a_bucket_as_a_web_site() {
+    let cluster = share_cluster(NODES);
+    let bucket = ScriptedOrigin::start(|request, out| {
+        let status = match request.target.as_str() {
+            "/index.html" | "/docs/index.html" => return echo(request, out, 200, ""),
+            "/" => 200,
+            _ => 403,
+        };
+        write!(
+            out,
+            "HTTP/1.1 {status} X\r\ncontent-type: application/xml\r\ncontent-length: 0\r\n\r\n"
+        )?;
+        Ok(AfterReply::Keep)
+    });
+    for (pages, unknown) in [(json!({}), 403), (json!({ "fallback": "/index.html" }), 200)] {
+        let site =
+            cluster.add_site_with(&bucket.url(), json!({ "preset": "static", "pages": pages }));
+        let get = |target| site.edge(0).get(target).unwrap();
+        assert!(text(&get("/")).contains("get /index.html "));
+        assert!(text(&get("/docs/")).contains("get /docs/index.html "));
+        assert_eq!(get("/docs?a=1&utm_id=2").head.header("location"), "./docs/?a=1&utm_id=2");
+        let statuses = ["/orders/7", "/gone.js", "/gone.png"].map(|it| get(it).head.status);
+        assert_eq!(statuses, [unknown, 403, 403]);
+    }
 }
 
 fn check_next_js(cluster: &Cluster) {
@@ -194,6 +228,7 @@ fn check_next_js(cluster: &Cluster) {
     assert!(text(&site.get_hit("/?_rsc=1x", &[("rsc", "1")])).contains("get /?_rsc=1x "));
     let page = site.get_hit("/", &[]);
     assert!(!text(&page).contains("rsc") && !text(&page).contains("session"), "{}", text(&page));
+    assert_eq!(page.head.header("cache-control"), "s-maxage=60, public");
     site.assert_bypassed("/", "__prerender_bypass=1");
     site.get_hit("/_next/static/app.js", &[("cookie", "authjs.session-token=1")]);
 
@@ -209,18 +244,17 @@ fn check_next_js(cluster: &Cluster) {
 }
 
 fn check_application(cluster: &Cluster) {
-    let origin =
-        ScriptedOrigin::start(|request, out| match request.target.split('?').next().unwrap() {
-            "/" => echo(request, out, 200, "cache-control: max-age=600\r\nvary: cookie\r\n"),
-            "/static/flask.css" => echo(request, out, 200, "cache-control: no-cache\r\n"),
-            "/static/express.css" => {
-                echo(request, out, 200, "cache-control: public, max-age=0\r\nset-cookie: sid=1\r\n")
-            }
-            _ => echo(request, out, 200, ""),
-        });
+    let origin = ScriptedOrigin::start(|request, out| {
+        let lines = match request.target.split('?').next().unwrap() {
+            "/" => "cache-control: max-age=600\r\nvary: cookie\r\n",
+            "/static/flask.css" => "cache-control: no-cache\r\n",
+            "/static/express.css" => "cache-control: public, max-age=0\r\nset-cookie: sid=1\r\n",
+            _ => "",
+        };
+        echo(request, out, 200, &format!("{lines}last-modified: Mon, 01 Jan 2024 00:00:00 GMT\r\n"))
+    });
     let site = RecipeSite::set(cluster, "app", &origin);
     site.assert_shared_with_address("/?page=");
-    site.assert_redirects_to_https();
     let page = site.get_hit("/", &[("cookie", "_ga=1")]);
     for line in ["\nhost: app.example.com", "\nx-forwarded-proto: https"] {
         assert!(text(&page).contains(line), "{}", text(&page));
@@ -234,6 +268,9 @@ fn check_application(cluster: &Cluster) {
         assert_eq!(style.head.header("set-cookie"), "");
         assert!(!style.head.header("vary").contains("Cookie"), "{:?}", style.head);
         site.await_coding(target, "br");
+        let compressed = site.get(target, &[("cookie", "sessionid=2"), ("accept-encoding", "br")]);
+        assert_eq!(compressed.head.header("content-encoding"), "br");
+        assert_eq!(origin.requests_for(target).len(), 1, "{target}");
     }
 }
 
@@ -286,7 +323,7 @@ fn recipe_for_live_video_works() {
     let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, NODES);
     let cluster = setup.variable("SHOAL_SECRETS_DIR", secrets.path().to_str().unwrap()).start();
     let site = RecipeSite::set(&cluster, "video", &origin);
-    let blocks = read_fenced_blocks(Path::new("../docs/sites.md"));
+    let blocks = read_fenced_blocks(Path::new("../docs/web-sites.md"));
     let command = blocks.iter().find(|block| block.text.starts_with("shoal sign https://video."));
     let words: Vec<_> = command.unwrap().text.split_whitespace().skip(1).collect();
     let signed = run(shoal(&words).current_dir(secrets.path()));

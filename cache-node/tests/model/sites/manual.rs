@@ -98,8 +98,10 @@ impl<'a> PageSettings<'a> {
     }
 
     pub(super) fn lists_cookie(self, list: &str, name: &str) -> bool {
-        let is_match =
-            |glob: &str| matches_glob(glob, name) || (glob == "@analytics" && name == "_ga");
+        let is_match = |glob: &str| {
+            matches_glob(glob, name)
+                || [("@analytics", "_ga"), ("@sessions", "session")].contains(&(glob, name))
+        };
         let rule = &self.rule()["cookies"];
         let is_in = |table: &Value, list: &str| strings(&table[list]).any(is_match);
         if rule.is_null() {
@@ -188,6 +190,14 @@ impl<'a> PageSettings<'a> {
     /// A key of `ttl`; 0 if it is not set.
     pub(super) fn read_ttl(self, key: &str) -> u64 {
         SiteRules(self.site).ttl(self.select_path())[key].as_u64().unwrap_or(0)
+    }
+
+    /// Whether `files` names the path. A page there gets no default lifetime.
+    pub(super) fn is_file_path(self) -> bool {
+        let files = self.get("files");
+        let path = self.path.to_lowercase();
+        strings(&files["extensions"]).any(|it| path.ends_with(&format!(".{it}")))
+            || strings(&files["paths"]).any(|glob| matches_glob(glob, self.path))
     }
 
     pub(super) fn needs_signature(self) -> bool {

@@ -21,7 +21,7 @@ pub(super) fn must_give_hits(settings: PageSettings<'_>, page: &Page, round: usi
     let caching = page.caching[round];
     let has_lifetime = caching.contains("max-age=600")
         || settings.read_ttl("forced_s") > 0
-        || (caching.is_empty() && settings.read_ttl("default_s") > 0);
+        || (caching.is_empty() && settings.read_ttl("default_s") > 0 && !settings.is_file_path());
     has_lifetime
         && site["access"] != "origin"
         && !settings.bypasses()

@@ -222,6 +222,9 @@ fn add_needed_rule_keys(table: &mut Value) {
     if table["compress"].is_object() {
         set_default(&mut table["compress"]["codings"], json!(["gzip"]));
     }
+    if table["files"].is_object() && table["files"]["paths"].is_null() {
+        set_default(&mut table["files"]["extensions"], json!(["css", "jar"]));
+    }
     let limits = &table["client_limits"];
     if limits.is_object()
         && limits["misses_per_s"].is_null()

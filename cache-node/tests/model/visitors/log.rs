@@ -196,6 +196,11 @@ impl StoryLog {
         if is_shared { page.find_reuse_terms(self.site) } else { None }
     }
 
+    /// Whether a page with these terms is only for guests, and the client has a session.
+    pub(super) fn needs_own_page(&self, call: &VisitorCall, terms: ReuseTerms) -> bool {
+        terms.is_by_site && self.site.forced_s.is_none() && has_session(&self.apply_site(call))
+    }
+
     /// When a node had certainly received a response, because a client had.
     pub(super) fn find_receipt(&self, fetch: &OriginFetch) -> Duration {
         let first = self.calls.iter().find(|call| fetch.is_source_of(call));

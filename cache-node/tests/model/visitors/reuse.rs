@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use super::log::{OriginFetch, RuleChecks, StoryLog, StoryRule, VisitorCall};
+use super::log::{OriginFetch, RuleChecks, StoryLog, StoryRule, VisitorCall, has_session};
 use super::origin::OVER_A_SECOND;
 use super::terms::{ReuseTerms, find_seconds};
 use crate::wire::HeaderLines;
@@ -15,6 +15,10 @@ const INTACT: StoryRule = StoryRule::certain("pages", "a response differs from t
 const VARIANT: StoryRule = StoryRule::certain("variants", "a client gets another variant");
 const SHAREABLE: StoryRule =
     StoryRule::certain("reused responses", "a response for one request answers another");
+const OWN_PAGE: StoryRule = StoryRule::certain(
+    "shared responses for clients with a session",
+    "a default lifetime gives a user the guests' page",
+);
 const STALE: StoryRule = StoryRule::certain("stale responses", "a response outlasts its lifetime");
 const MARKED: StoryRule =
     StoryRule::certain("stale responses for other caches", "a stale copy looks fresh downstream");
@@ -39,6 +43,9 @@ pub(super) fn check_reuse(log: &StoryLog, checks: &mut RuleChecks) {
         }
         let terms = log.find_shared_terms(fetch);
         checks.require(SHAREABLE, call, Some(terms.is_some()));
+        let is_user = has_session(&call.request) && !log.is_in_outage(call);
+        let is_allowed = terms.filter(|_| is_user).map(|it| !log.needs_own_page(call, it));
+        checks.require(OWN_PAGE, call, is_allowed);
         if let Some(terms) = terms
             && !fetch.is_caused_by(call)
             && !is_confirmed_peer_copy(log, fetch, call)

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use super::log::has_session;
 use crate::wire::{HeaderLines, WireRequest};
 
 /// A lifetime or stale window that no run outlasts, in seconds.
@@ -180,7 +181,10 @@ impl PageTerms {
 
     /// Whether the page's own headers share it, although its request has credentials.
     pub(super) fn addresses_everybody(&self, request: &WireRequest) -> bool {
+        let is_for_caches =
+            self.is_marked_public() || matches!(self.field, LifetimeField::Targeted(_));
         self.lifetime_s > Some(0)
+            && (is_for_caches || !has_session(request))
             && !self.forbids_storing()
             && self.directive != "no-cache"
             && (self.is_marked_public() || !request.headers.has("authorization"))
