@@ -17,15 +17,18 @@ use super::audience::{ClientCredentials, is_shared_cookie};
 use super::directives::has_directive;
 use super::file_types::{is_code, is_file};
 use super::vary;
+use super::web_files::is_web_file;
 use crate::hash::to_key;
 use crate::message::cookies::split_cookies;
 use crate::message::hop::{self, HeaderLookup, VARIANT_HEADER};
 use crate::site::Site;
+use crate::uri::glob::glob_matches;
 
 /// The line of [`VARIANT_HEADER`] that marks a file which users get too.
 const USERS_MARK: &[u8] = b"users";
 /// The values of `Sec-Fetch-Dest` for the files of a page.
 const FILE_DESTINATIONS: [&[u8]; 4] = [b"font", b"image", b"script", b"style"];
+const IMAGE_EXTENSIONS: [&str; 8] = ["avif", "gif", "ico", "jpeg", "jpg", "png", "svg", "webp"];
 
 /// Whether a request uses the cache despite a cookie of `cookies.bypass`, because it is for a file.
 pub(crate) fn waives_bypass(site: &Site, headers: &HeaderMap) -> bool {
@@ -48,11 +51,19 @@ pub(crate) fn waives_bypass(site: &Site, headers: &HeaderMap) -> bool {
         && split_cookies(headers).all(is_credential)
 }
 
-/// Whether even the first request for a URL may go without its credentials. A visitor who opens a link
-/// may be downloading something that works only once.
+/// Whether even the first request for a URL may go without its credentials. That suits what pages embed.
+/// Downloads and films are often protected, or work only once.
 pub fn may_try_guest_first(site: &Site, target: &str, headers: &HeaderMap) -> bool {
+    let path = target.split_once('?').map_or(target, |(path, _)| path);
+    let extension = path.rsplit_once('.').map_or("", |(_, extension)| extension);
+    let is_embedded = || {
+        is_web_file(site, target)
+            || IMAGE_EXTENSIONS.iter().any(|known| known.eq_ignore_ascii_case(extension))
+            || site.files.paths.iter().any(|glob| glob_matches(glob, path))
+    };
     site.shares_files()
         && site.rules.is_for_files
+        && is_embedded()
         && !hop::members(headers, &ACCEPT).any(|kind| kind.starts_with(b"text/html"))
         && !site.identity.is_signed(target)
         && !ClientCredentials::find(site, headers).has_login_header(site)

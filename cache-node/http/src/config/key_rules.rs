@@ -55,7 +55,7 @@ impl KeyRules {
     }
 
     /// Whether `ignore` has the list of tracking parameters.
-    pub(crate) fn ignores_tracking(&self) -> bool {
+    pub fn ignores_tracking(&self) -> bool {
         self.ignore.iter().any(|glob| glob == TRACKING)
     }
 

@@ -15,6 +15,7 @@ use shoal_http::caching::storable::{
 };
 use shoal_http::caching::{parts, web_files};
 use shoal_http::config::rules::{CachingRules, LifetimeMode};
+use shoal_http::message::hop::HeaderLookup;
 use shoal_http::message::resume::{ResponseHead, is_transient};
 use shoal_http::rewrite::follow;
 use shoal_http::rights::{self, ContentLocator};
@@ -22,7 +23,7 @@ use shoal_http::upstream::spellings;
 use shoal_proto::ObjectHead;
 
 use super::classified::{ClassifiedResponse, Storable};
-use super::sharing_history::Sharing;
+use super::sharing_history::{Sharing, UserScope};
 use super::types::{BaseRequest, FetchError, FetchRequest, OriginRequest, OriginResponse, Result};
 use crate::clock;
 use crate::fetch::FetcherState;
@@ -245,6 +246,8 @@ impl FetcherState {
         let site = &request.site;
         let may_repeat = sent.method == Method::GET
             && !sent.is_probe
+            // The client's own request follows a guest's that finds no file.
+            && !sent.is_as_guest
             && web_files::is_web_file(site, &request.target);
         let mut again =
             may_repeat.then(|| OriginRequest { needs_new_connection: true, ..sent.copy() });
@@ -355,7 +358,31 @@ impl FetcherState {
             let storable = Err(NotStorable::StandIn);
             return Ok(ClassifiedResponse { response, times, position, storable, sharing: None });
         }
-        Ok(request.classify(response, times, position))
+        let classified = request.classify(response, times, position);
+        self.learn_from_guest(request, &classified);
+        Ok(classified)
+    }
+
+    /// Spares `guesses.rs` the mistakes that a guest's response predicts: a folder is protected, or the
+    /// site's pages are not shared.
+    fn learn_from_guest(&self, request: &FetchRequest, classified: &ClassifiedResponse) {
+        let site = &request.site;
+        let (status, headers, _) = classified.response.head();
+        let is_refused_file =
+            site.rules.is_for_files && matches!(status.as_u16(), 302 | 303 | 307 | 401 | 403);
+        let is_page = site.key.ignores_tracking() && status == StatusCode::OK && headers.is_html();
+        if !(is_refused_file || is_page) || !request.credentials().is_empty() {
+            return;
+        }
+        let now_ms = classified.times.response_ms;
+        let mut recent = self.recent.lock();
+        if is_refused_file {
+            recent.record_wrong_guess(now_ms, UserScope::from_folder(site, &request.target));
+        } else if classified.storable.is_ok() {
+            recent.forget_wrong_guess(UserScope::from_pages(site));
+        } else {
+            recent.record_wrong_guess(now_ms, UserScope::from_pages(site));
+        }
     }
 
     /// Whether the response to a request is known to be for that request alone.

@@ -9,6 +9,7 @@
 //! Invariants: an entry only avoids waiting; each response alone decides whether it may be stored
 //! or served. The number of entries is bounded.
 
+use shoal_http::site::Site;
 use shoal_proto::ObjectKey;
 
 use crate::generations::Generations;
@@ -46,8 +47,8 @@ pub(crate) enum UserScope {
     Key(ObjectKey),
     /// At any key of the site with this hash of its name.
     Site([u8; 32]),
-    /// At a file in the folder with this hash.
-    Folder([u8; 32]),
+    /// In the part of a site with this hash: a folder, or all pages.
+    Part([u8; 32]),
 }
 
 impl UserScope {
@@ -56,9 +57,18 @@ impl UserScope {
     }
 
     /// The topmost folder of a target. Deeper ones often belong to a single upload.
-    pub(crate) fn from_folder(site: &str, target: &str) -> Self {
+    pub(crate) fn from_folder(site: &Site, target: &str) -> Self {
         let folder = target.split(['/', '?']).nth(1).unwrap_or_default();
-        Self::Folder(blake3::hash(format!("{site}/{folder}").as_bytes()).into())
+        Self::from_part(site, &format!("/{folder}"))
+    }
+
+    pub(crate) fn from_pages(site: &Site) -> Self {
+        Self::from_part(site, "pages")
+    }
+
+    fn from_part(site: &Site, part: &str) -> Self {
+        let name = format!("{} {} {part}", site.name(), site.authority());
+        Self::Part(blake3::hash(name.as_bytes()).into())
     }
 }
 
@@ -100,10 +110,15 @@ impl SharingHistory {
         }
     }
 
-    /// Records that a guest's request in this scope has saved nothing, whoever its user was.
+    /// Records that a guest's request in this scope would save nothing, whoever its user is.
     pub(crate) fn record_wrong_guess(&mut self, now_ms: u64, scope: UserScope) {
         self.unlike_guests.sweep(|until_ms| now_ms < *until_ms);
         self.unlike_guests.insert((scope, None), now_ms + UNLIKE_GUESTS_MS);
+    }
+
+    /// Ends the effect of [`SharingHistory::record_wrong_guess`].
+    pub(crate) fn forget_wrong_guess(&mut self, scope: UserScope) {
+        self.unlike_guests.remove(&(scope, None));
     }
 
     /// Whether this user has recently got another response than a guest.

@@ -44,16 +44,17 @@ impl OriginFill<'_> {
             && request.range.is_none()
             && request.variant_of.is_none()
             && self.job.stale.is_none()
-            && !self.has_guessed_wrong()
+            && !self.is_guess_wrong(self.find_folder())
     }
 
-    /// Whether a guest's first request goes with the key's URL.
+    /// Whether a guest's first request goes with the key's URL. The site's last page must have been shared.
     pub(super) fn should_guess_page(&self) -> bool {
         let request = &self.job.request;
         request.own_url.is_some()
             && request.credentials().is_empty()
             && is_ordinary_landing_page(&request.site, &request.target)
-            && !self.has_guessed_wrong()
+            && !self.is_guess_wrong(UserScope::from_pages(&request.site))
+            && !self.is_guess_wrong(self.find_folder())
     }
 
     /// Requests the key's URL. `own_url.rs` repeats the request if the response is not shared.
@@ -67,8 +68,8 @@ impl OriginFill<'_> {
         Ok(page)
     }
 
-    fn has_guessed_wrong(&self) -> bool {
-        self.job.inner.recent.lock().is_unlike_guests(clock::unix_ms(), self.find_folder(), None)
+    fn is_guess_wrong(&self, scope: UserScope) -> bool {
+        self.job.inner.recent.lock().is_unlike_guests(clock::unix_ms(), scope, None)
     }
 
     fn record_wrong_guess(&self) {
@@ -76,7 +77,7 @@ impl OriginFill<'_> {
     }
 
     fn find_folder(&self) -> UserScope {
-        UserScope::from_folder(self.job.request.site.name(), &self.job.request.target)
+        UserScope::from_folder(&self.job.request.site, &self.job.request.target)
     }
 
     /// Requests the file as a guest, and also as its user if the guest's may be a placeholder.
