@@ -137,7 +137,8 @@ impl OriginFill<'_> {
 
     fn is_unlike_guests(&self, scope: UserScope) -> bool {
         let user = self.job.request.user();
-        self.job.inner.recent.lock().is_unlike_guests(clock::unix_ms(), scope, user)
+        let recent = self.job.inner.recent.lock();
+        [user, None].into_iter().any(|it| recent.is_unlike_guests(clock::unix_ms(), scope, it))
     }
 
     /// Leaves a note if only its credentials keep the client's `own` response from being shared.
@@ -172,6 +173,10 @@ impl OriginFill<'_> {
                 let mut recent = self.job.inner.recent.lock();
                 let site = request.site.name();
                 recent.record_unlike_guests(clock::unix_ms(), site, request.key, request.user());
+                // Guests will not get this file, whichever user requests it next.
+                if is_shared_file(&request.site, &own.response.headers) {
+                    recent.record_wrong_guess(clock::unix_ms(), UserScope::Key(request.key));
+                }
                 FillNote::NONE
             }
         };
