@@ -14,6 +14,7 @@ use tokio::sync::{mpsc, watch};
 use super::auto::AutoRole;
 use super::figures::NodeCounters;
 use super::groups::{TaskGroups, any_group_stopped, stop_group};
+use super::memory_budget::BudgetKeeper;
 use super::routes::{self, CacheNodeCalls};
 use super::upkeep::keep_copies;
 use super::{NodeError, RunningMember, certificates, disk, miss_curve, mode, ready};
@@ -21,7 +22,7 @@ use crate::calls::may_stop::MayStopCall;
 use crate::calls::members::MemberCalls;
 use crate::calls::tier::{TierAccess, TierCalls};
 use crate::clock::unix_ms;
-use crate::config::{AccessLogConfig, CacheConfig, machine, memory};
+use crate::config::{AccessLogConfig, CacheConfig, memory};
 use crate::content::ContentCalls;
 use crate::copies::handoff::HandoffRunner;
 use crate::directory::{Directory, DirectoryConfig, FollowedTier, NodeHooks, SecretFingerprint};
@@ -79,6 +80,9 @@ pub(super) async fn run(
     let control = ControlRuntime::start().map_err(NodeError::Threads)?;
     let groups = TaskGroups::new(&control);
     let (node, service) = CacheNode::build(running, cache, &groups).await?;
+    let store = node.counters.store.clone();
+    let memory = BudgetKeeper::new(store, cache, &running.config.node, &running.metrics)?;
+    groups.session.for_control().spawn_until_stopped("memory-budget", memory.run());
     let lent = service.lent_objects();
     let prefetches = Arc::<PrefetchJobs>::default();
     node.enable_admin(running, cache, prefetches.clone(), &groups);
@@ -286,8 +290,9 @@ impl CacheNode {
         groups: &TaskGroups,
     ) {
         let directory = Arc::clone(&self.directory);
-        let service =
-            service.with_fence_check(move |head| directory.fences(|it| it.vouch_for(&head.into())));
+        let service = service.with_fence_check(move |head| {
+            directory.fences(|it| it.vouch_until_deployment(&head.into()))
+        });
         let (peers, lanes) = service.with_room(self.fetcher.copy_room()).into_servers();
         let view = self.directory.watch_view();
         let lanes = ExchangeService::new(self.fetcher.clone(), lanes, self.peers.clone(), view);
@@ -364,7 +369,7 @@ async fn open_store(running: &RunningMember, cache: &CacheConfig) -> Result<Arc<
         nodes_on_disk: config.budget_bytes.is_none().then_some(config.disk_nodes),
         derives_objects: config.objects_max.is_none(),
         machine_memory_bytes: memory::cache_limit_bytes(
-            machine::memory_bytes().unwrap_or(u64::MAX),
+            running.config.node.memory_limit_bytes.unwrap_or(u64::MAX),
             running.config.node.role,
         ),
         keep_free_percent: config.keep_free_percent,

@@ -27,6 +27,7 @@ mod certificates;
 mod disk;
 mod figures;
 mod groups;
+mod memory_budget;
 mod miss_curve;
 mod mode;
 mod open_files;

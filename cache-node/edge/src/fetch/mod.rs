@@ -90,6 +90,7 @@ use crate::copies::CopySender;
 use crate::current::Current;
 use crate::directory::Directory;
 use crate::locks::Locks;
+use crate::memory::MemoryBudget;
 use crate::metrics::OriginMetrics;
 use crate::origin::OriginClient;
 use crate::store::Store;
@@ -190,6 +191,7 @@ impl Deref for FetcherState {
 impl Fetcher {
     /// Creates a read path whose flights run in `tasks`.
     pub fn new(mut parts: FetchParts, tasks: Tasks) -> Self {
+        parts.origin = parts.origin.with_memory(parts.store.memory_budget().clone());
         let directory = Arc::clone(&parts.directory);
         let find = move |site: &Site| purges::find_site_purge(&directory, &parts.secret, site);
         parts.origin = parts.origin.with_purges(Arc::new(find));
@@ -258,6 +260,11 @@ impl Fetcher {
     /// Whether this node serves the site's fresh copies without a validation.
     pub(crate) fn trusts_copies(&self, site: &Site) -> bool {
         self.inner.trusts_copies(site)
+    }
+
+    /// The node's budget for the memory of transfers.
+    pub(crate) fn memory_budget(&self) -> &MemoryBudget {
+        self.inner.store.memory_budget()
     }
 
     /// Whether this node's store has all of the key's object, fresh or not.
