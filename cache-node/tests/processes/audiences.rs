@@ -17,7 +17,8 @@ use crate::common::{
 const DEADLINE: Duration = Duration::from_secs(30);
 /// Large enough to be stored in parts.
 const FILM_BYTES: usize = 9 * 1024 * 1024;
-const ANN: &[(&str, &str)] = &[("cookie", "session=ann")];
+/// A login whose cookie is not in the list of sessions.
+const ANN: &[(&str, &str)] = &[("cookie", "account=ann")];
 
 /// The value of the header by which the origin recognises a user.
 fn find_user(request: &ScriptedRequest) -> &str {
@@ -95,13 +96,13 @@ fn a_sites_lifetime_shares_what_guests_get() {
     assert_eq!(origin.requests(), 1, "a rule with a forced lifetime declares its paths public");
 
     for target in ["/static/a?key=1", "/page"] {
-        assert_eq!(get(&site, 0, target, ANN).1, "session=ann");
+        assert_eq!(get(&site, 0, target, ANN).1, "account=ann");
         assert_eq!(until_hit(&site, 1, target, &[("cookie", "theme=2")]), "guest");
         assert_eq!(origin.requests_for(target).len(), 2, "the client's request, and a guest's");
     }
 
     for _ in 0..3 {
-        assert_eq!(get(&site, 0, "/account", ANN).1, "session=ann", "no guest's page replaces it");
+        assert_eq!(get(&site, 0, "/account", ANN).1, "account=ann", "no guest's page replaces it");
     }
     for (number, name) in ["private-token", "authorization", "cookie"].into_iter().enumerate() {
         let target = format!("/members/{number}");
@@ -166,7 +167,7 @@ fn a_guests_response_is_stored_only_if_it_is_known_to_be_the_members() {
         assert_eq!(get(&site, 0, target, &[login]).1, "ann", "{target}");
     }
     for _ in 0..3 {
-        assert_eq!(get(&site, 0, "/with-cookie", ANN).1, "ses");
+        assert_eq!(get(&site, 0, "/with-cookie", ANN).1, "acc");
     }
 }
 
@@ -427,7 +428,7 @@ fn a_member_is_served_if_the_origin_drops_guests() {
     let origin = start_origin();
     let site = cluster.add_site_with(origin.url(), json!({ "ttl": { "forced_s": 600 } }));
     for _ in 0..2 {
-        assert_eq!(get(&site, 0, "/dropped/a", ANN), (200, "session=ann".into()));
+        assert_eq!(get(&site, 0, "/dropped/a", ANN), (200, "account=ann".into()));
     }
     assert_eq!(get(&site, 0, "/dropped/a", &[]).0, 502);
 }

@@ -19,7 +19,7 @@ fn get_text(site: &Site, node: usize, target: &str, headers: &[(&str, &str)]) ->
 /// Starts an origin like PHP: its pages have no length, validator or lifetime.
 fn start_application() -> ScriptedOrigin {
     ScriptedOrigin::start(|request, out| {
-        let is_refused = request.target.starts_with("/orders") && !request.head.contains("sid=");
+        let is_refused = request.target.starts_with("/orders") && !request.head.contains("member=");
         let status = if is_refused { 401 } else { 200 };
         let kind = match request.target.as_str() {
             "/feed" => "application/rss+xml".to_owned(),
@@ -68,7 +68,7 @@ fn a_personal_page_is_tried_as_a_guest_only_once_and_only_if_it_is_requested_aga
     let origin = start_application();
     let site = cluster.add_site_with(origin.url(), json!({ "ttl": { "default_s": 600 } }));
     for target in ["/orders/1"].into_iter().chain(["/orders/2"; 10]) {
-        assert_eq!(get_text(&site, 0, target, &[("cookie", "sid=ann")]), "200");
+        assert_eq!(get_text(&site, 0, target, &[("cookie", "member=ann")]), "200");
     }
     assert_eq!(origin.requests_for("/orders/1").len(), 1);
     assert_eq!(origin.requests_for("/orders/2").len(), 11);
@@ -83,14 +83,14 @@ fn a_logged_in_user_costs_one_further_request_for_all_personal_pages() {
         assert_eq!(get_text(&site, 0, target, &[("cookie", cookie)]), "200");
     };
     for order in 0..20 {
-        (0..2).for_each(|_| read(&format!("/orders/{order}"), "sid=cem"));
+        (0..2).for_each(|_| read(&format!("/orders/{order}"), "member=cem"));
     }
     assert_eq!(origin.requests(), 41);
-    for cookie in ["sid=dan", "sid=cem", "sid=dan", "sid=cem"] {
+    for cookie in ["member=dan", "member=cem", "member=dan", "member=cem"] {
         read("/logo", cookie);
     }
     assert_eq!(origin.requests_for("/logo").len(), 2, "two users make a URL worth sharing");
-    (0..20).for_each(|_| read("/help", "sid=cem"));
+    (0..20).for_each(|_| read("/help", "member=cem"));
     assert_eq!(origin.requests_for("/help").len(), 9, "so do many requests of one");
 }
 
