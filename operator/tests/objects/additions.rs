@@ -114,7 +114,7 @@ fn pods_have_requests_and_a_limit_that_fits() {
 #[test]
 fn memory_limit_grows_with_the_nodes_own_limits() {
     let limit_mib = |more: serde_json::Value| {
-        let mut spec = json!({ "clusterRef": { "name": "demo" } });
+        let mut spec = json!({ "clusterRef": { "name": "demo" }, "storage": { "size": "20Gi" } });
         spec.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
         sizes::MemoryNeed::for_node(&cluster(json!({})), &pool(spec)).peak_bytes >> 20
     };
