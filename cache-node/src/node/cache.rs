@@ -85,6 +85,7 @@ pub(super) async fn run(
 ) -> Result<(), NodeError> {
     let groups = TaskGroups::default();
     let (node, service) = CacheNode::build(running, cache, &groups).await?;
+    running.sites.send_replace(Some(node.sites.current()));
     let lent = service.lent_objects();
     let prefetches = Arc::<PrefetchJobs>::default();
     node.enable_admin(running, cache, prefetches.clone(), &groups);

@@ -38,6 +38,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use shoal_http::site::Sites;
 use shoal_proto::NodeId;
 use shoal_proto::wire::v1;
 use shoal_swarm::Sealer;
@@ -181,6 +182,8 @@ struct RunningMember {
     super_node: watch::Sender<Weak<SuperNode>>,
     /// Set once the role can answer control calls.
     control: watch::Sender<Option<Arc<ControlRouter>>>,
+    /// Set once a node has loaded its sites.
+    sites: watch::Sender<Option<Arc<Current<Sites>>>>,
     tokens: Arc<Current<Tokens>>,
     signals: Signals,
 }
@@ -292,6 +295,7 @@ impl RunningMember {
             ready: watch::Sender::new(starting),
             status: watch::Sender::new(Arc::new(move || first.clone())),
             control: watch::Sender::new(None),
+            sites: watch::Sender::new(None),
             super_node: watch::Sender::default(),
             tokens,
             signals,
@@ -327,6 +331,7 @@ impl RunningMember {
                 }
             }),
             control: self.control.subscribe(),
+            sites: self.sites.subscribe(),
             tokens: self.tokens.clone(),
             calls: AdminMetrics::new(&self.metrics)?,
             tls: self.config.admin.tls.clone(),

@@ -3416,6 +3416,13 @@ spec:
                   Needs `perMachine`.
                 nullable: true
                 properties:
+                  fallback:
+                    description: When the runtime pulls from the registry instead of the node.
+                    enum:
+                    - OnError
+                    - WhenUnready
+                    nullable: true
+                    type: string
                   hostsDir:
                     default: /etc/containerd/certs.d
                     description: |-
@@ -3435,11 +3442,12 @@ spec:
                     type: integer
                   registries:
                     description: |-
-                      The registries, by their names in images: `docker.io`, `registry.example.com:5000`. A site
-                      of the cluster must serve them for the host `127.0.0.1`.
+                      The registries, by their names in images: `docker.io`, `registry.example.com:5000`, or a
+                      pattern such as `*.azurecr.io`. A site of the cluster must serve them for the host `127.0.0.1`.
                     items:
                       maxLength: 253
-                      pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?(:[0-9]{1,5})?$
+                      pattern: >-
+                        ^([a-z0-9]([-a-z0-9.]*[a-z0-9])?|([a-z0-9*][-a-z0-9*]*\.)+[a-z][a-z0-9]*)(:[0-9]{1,5})?$
                       type: string
                     maxItems: 32
                     minItems: 1
@@ -3455,6 +3463,11 @@ spec:
                 required:
                 - registries
                 type: object
+                x-kubernetes-validations:
+                - message: "CRI-O does not name the registry to the mirror of a pattern: name each registry"
+                  rule: "!has(self.runtime) || self.runtime != 'CRI-O' || self.registries.all(r, !r.contains('*'))"
+                - message: "with a pattern, fallback: WhenUnready would block all other registries: name each registry"
+                  rule: "!has(self.fallback) || self.fallback != 'WhenUnready' || self.registries.all(r, !r.contains('*'))"
               replaceAfterSeconds:
                 default: 600
                 description: |-
@@ -4287,6 +4300,12 @@ spec:
                 items:
                   description: A URL, a prefix, a tag of a site, a whole site, or content by name.
                   properties:
+                    deployment:
+                      description: |-
+                        With only `site`: the site was deployed. Everything is fetched anew, but scripts, styles and fonts
+                        that its origin no longer has are served for another day.
+                      nullable: true
+                      type: boolean
                     exclude:
                       description: Globs of the files to leave out.
                       items:
@@ -4353,6 +4372,8 @@ spec:
                       name one of url, prefix and site, or set name; tag goes with site, and
                       platforms, include and exclude go with name
                     rule: "has(self.name) ? !has(self.url) && !has(self.prefix) && !has(self.tag) : [has(self.url), has(self.prefix), has(self.site)].filter(x, x).size() == 1 && (!has(self.tag) || has(self.site)) && !has(self.platforms) && !has(self.include) && !has(self.exclude)"
+                  - message: deployment purges a whole site; set it with site alone
+                    rule: "!has(self.deployment) || has(self.site) && !has(self.tag) && !has(self.name)"
                 maxItems: 1000
                 minItems: 1
                 type: array
@@ -4375,6 +4396,8 @@ spec:
             x-kubernetes-validations:
             - message: a purge runs once and cannot change; make a new CachePurge
               rule: self == oldSelf
+            - message: a deployment fetches everything anew; leave soft out
+              rule: "!has(self.soft) || !self.soft || self.purges.all(p, !has(p.deployment) || !p.deployment)"
           status:
             description: The result of a purge.
             nullable: true

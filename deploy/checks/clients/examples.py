@@ -1,0 +1,81 @@
+"""A row for each folder in deploy/examples. Its site runs as written, but with its upstream on loopback."""
+
+import json
+import pathlib
+import re
+from collections.abc import Callable
+
+import yaml
+from bench import Bench, Case, originals, run
+from images import containerd, registry
+from lab import ROOT, Trouble
+from tokens import USER, Tokens
+
+EXAMPLES = ROOT / "deploy/examples"
+FILE_BYTES = 3_000_000
+# What the upstream of each example without a client of its own sends with a file.
+HEADERS = {"web-origin": 'add_header Cache-Control "max-age=600";', "object-store": ""}
+
+
+def read_site(example: str) -> dict[str, object]:
+    """The example's CacheSite, with the keys that nodes read."""
+    documents = yaml.safe_load_all((EXAMPLES / example / "site.yaml").read_text())
+    spec = next(it["spec"] for it in documents if it["kind"] == "CacheSite")
+    del spec["clusterRef"]
+    return {re.sub("[A-Z]", lambda it: f"_{it[0].lower()}", key): value for key, value in spec.items()}
+
+
+def format_toml(value: object) -> str:
+    if isinstance(value, dict):
+        return "{" + ", ".join(f"{json.dumps(key)} = {format_toml(it)}" for key, it in value.items()) + "}"
+    if isinstance(value, list):
+        return "[" + ", ".join(map(format_toml, value)) + "]"
+    return json.dumps(value)
+
+
+def list_flags(site: dict[str, object]) -> tuple[str, ...]:
+    """The flags of `shoal up` for a site, except for its origin."""
+    flags = ["--preset", str(site["preset"])] if "preset" in site else []
+    for key in site.keys() - {"origin", "preset"}:
+        flags += ["--site", f"{key}={format_toml(site[key])}"]
+    return tuple(flags)
+
+
+def pull_image(bench: Bench, example: str) -> Case:
+    """A private image, from a registry with tokens."""
+    site = read_site(example)
+    url, parts = registry(bench, tokens=Tokens(bench))
+    origin = bench.proxy(url)
+    name = origin.removeprefix("http://")
+    site["registries"] = [f"{name}={origin}"]
+    pull = containerd(bench, mirrored=name)
+    return Case(origin, lambda edge, home: pull(edge, home, USER), originals(*parts), list_flags(site))
+
+
+def download_file(bench: Bench, example: str) -> Case:
+    if example not in HEADERS:
+        raise Trouble(f"add the example {example} to HEADERS in examples.py")
+    site = read_site(example)
+    hosts = site["hosts"]
+    if not isinstance(hosts, list):
+        raise Trouble(f"the hosts of the example {example} are no list")
+    file = bench.new_folder("files") / "file"
+    file.write_bytes(bench.content(FILE_BYTES))
+
+    def download(edge: str, home: pathlib.Path) -> None:
+        run(home, "curl", "--silent", "--show-error", "--fail", "--header", f"Host: {hosts[0]}",
+            "--output", "file", f"{edge}/file")
+        run(home, "curl", "--silent", "--show-error", "--fail", "--header", f"Host: {hosts[0]}",
+            "--dump-header", "head", "--output", "file", f"{edge}/file")
+        if "; hit" not in (home / "head").read_text():
+            raise Trouble("the second request is no hit")
+    return Case(bench.files(file.parent, rules=HEADERS[example]), download, originals(file), list_flags(site))
+
+
+def build_row(example: str) -> tuple[str, Callable[[Bench], Case]]:
+    if example == "registry-mirror":
+        return "containerd, Bearer tokens", lambda bench: pull_image(bench, example)
+    return "curl", lambda bench: download_file(bench, example)
+
+
+ROWS = {f"example-{folder.name}": build_row(folder.name) for folder in sorted(EXAMPLES.iterdir())}
