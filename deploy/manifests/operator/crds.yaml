@@ -4560,6 +4560,12 @@ spec:
                 - round-robin
                 type: string
               betweenBytesTimeoutMs:
+                description: See `between_bytes_timeout_ms`.
+                maximum: 600000.0
+                minimum: 1.0
+                nullable: true
+                x-kubernetes-int-or-string: true
+              between_bytes_timeout_ms:
                 description: "Longest pause within the origin's response body. Default: 30000."
                 maximum: 600000.0
                 minimum: 1.0
@@ -4569,11 +4575,21 @@ spec:
                 description: Limits for the requests of all nodes together to the origin.
                 nullable: true
                 properties:
+                  bytesPerS:
+                    description: See `bytes_per_s`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
                   bytes_per_s:
                     description: Bytes of response bodies per second, at least 64 KiB.
                     minimum: 0.0
                     nullable: true
                     x-kubernetes-int-or-string: true
+                  concurrentRequests:
+                    description: See `concurrent_requests`.
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
                   concurrent_requests:
                     description: >-
                       Requests at a time. A request counts until its body has been read; an event
@@ -4581,13 +4597,28 @@ spec:
                     minimum: 0.0
                     nullable: true
                     type: integer
+                  maxPauseS:
+                    description: See `max_pause_s`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
                   max_pause_s:
                     description: "Longest pause after a `Retry-After`, up to 600; 0 turns pauses off. Set it alone to get pauses without other limits. Default: 30."
                     minimum: 0.0
                     nullable: true
                     x-kubernetes-int-or-string: true
+                  nodeRequests:
+                    description: See `node_requests`.
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
                   node_requests:
                     description: "Requests of each node that wait for response headers. Streams and downloads do not count once they have begun. It applies to every site; further requests wait up to `first_byte_timeout_ms`. Default: 512."
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  requestsPerS:
+                    description: See `requests_per_s`.
                     minimum: 0.0
                     nullable: true
                     type: integer
@@ -4598,6 +4629,11 @@ spec:
                     minimum: 0.0
                     nullable: true
                     type: integer
+                  waitMs:
+                    description: See `wait_ms`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
                   wait_ms:
                     description: "How long a client's request waits for the budget. Default: 10000."
                     minimum: 0.0
@@ -4608,12 +4644,26 @@ spec:
                 description: Buffers for the uploads and uncached responses of slow clients.
                 nullable: true
                 properties:
+                  chunkedRequests:
+                    description: See `chunked_requests`.
+                    nullable: true
+                    type: boolean
                   chunked_requests:
                     description: >-
                       Also buffer uploads without `Content-Length`. Leave it off if clients read the
                       response while they send.
                     nullable: true
                     type: boolean
+                  requestBytes:
+                    description: See `request_bytes`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  requestPauseMs:
+                    description: See `request_pause_ms`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
                   request_bytes:
                     description: "Largest upload that is buffered, up to 1 GiB; 0 turns this off. Default: 16777216."
                     minimum: 0.0
@@ -4621,6 +4671,11 @@ spec:
                     x-kubernetes-int-or-string: true
                   request_pause_ms:
                     description: "If a client pauses for longer, its upload is streamed, since it may be waiting for the response. Default: 10000."
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  responseBytes:
+                    description: See `response_bytes`.
                     minimum: 0.0
                     nullable: true
                     x-kubernetes-int-or-string: true
@@ -4635,6 +4690,23 @@ spec:
                 nullable: true
                 type: boolean
               bypassIf:
+                description: See `bypass_if`.
+                nullable: true
+                properties:
+                  headers:
+                    description: See `bypass_if`.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
+                  query:
+                    description: See `bypass_if`.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
+                type: object
+              bypass_if:
                 description: Query parameters and headers that make a request bypass the cache.
                 nullable: true
                 properties:
@@ -4652,21 +4724,96 @@ spec:
                     type: array
                 type: object
               clientDirectives:
-                description: "Clients' `Cache-Control` directives to honour: none (`ignore`); `only-if-cached` and `max-stale` (`safe`); or also `no-cache`, `no-store`, `max-age` and `min-fresh` (`all`), which lets any client bypass the cache. Default: \"safe\"."
+                description: See `client_directives`.
                 enum:
                 - ignore
                 - safe
                 - all
                 type: string
               clientLimits:
+                description: See `client_limits`.
+                nullable: true
+                properties:
+                  burstS:
+                    description: See `client_limits`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  burst_s:
+                    description: See `client_limits`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  countOnly:
+                    description: See `client_limits`.
+                    nullable: true
+                    type: boolean
+                  count_only:
+                    description: See `client_limits`.
+                    nullable: true
+                    type: boolean
+                  exempt:
+                    description: See `client_limits`.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
+                  missesPerS:
+                    description: See `client_limits`.
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  misses_per_s:
+                    description: See `client_limits`.
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  requestsPerMin:
+                    description: See `client_limits`.
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  requestsPerS:
+                    description: See `client_limits`.
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  requests_per_min:
+                    description: See `client_limits`.
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  requests_per_s:
+                    description: See `client_limits`.
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                type: object
+              client_directives:
+                description: "Clients' `Cache-Control` directives to honour: none (`ignore`); `only-if-cached` and `max-stale` (`safe`); or also `no-cache`, `no-store`, `max-age` and `min-fresh` (`all`), which lets any client bypass the cache. Default: \"safe\"."
+                enum:
+                - ignore
+                - safe
+                - all
+                type: string
+              client_limits:
                 description: Limits for each client address at each node; requests over a limit get 429.
                 nullable: true
                 properties:
+                  burstS:
+                    description: See `burst_s`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
                   burst_s:
                     description: "How many seconds of each rate a client may use at once, up to 3600. Default: 10."
                     minimum: 0.0
                     nullable: true
                     x-kubernetes-int-or-string: true
+                  countOnly:
+                    description: See `count_only`.
+                    nullable: true
+                    type: boolean
                   count_only:
                     description: Count requests over a limit in `shoal_site_limited_total`, but serve them.
                     nullable: true
@@ -4677,8 +4824,23 @@ spec:
                       type: string
                     nullable: true
                     type: array
+                  missesPerS:
+                    description: See `misses_per_s`.
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
                   misses_per_s:
                     description: Requests per second that need the origin, without a unit.
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  requestsPerMin:
+                    description: See `requests_per_min`.
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  requestsPerS:
+                    description: See `requests_per_s`.
                     minimum: 0.0
                     nullable: true
                     type: integer
@@ -4731,8 +4893,18 @@ spec:
                     maxItems: 3
                     nullable: true
                     type: array
+                  maxBytes:
+                    description: See `max_bytes`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
                   max_bytes:
                     description: "Largest body that is compressed, up to 32 MiB. Default: 8388608."
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  minBytes:
+                    description: See `min_bytes`.
                     minimum: 0.0
                     nullable: true
                     x-kubernetes-int-or-string: true
@@ -4752,6 +4924,12 @@ spec:
                     type: array
                 type: object
               connectTimeoutMs:
+                description: See `connect_timeout_ms`.
+                maximum: 600000.0
+                minimum: 1.0
+                nullable: true
+                x-kubernetes-int-or-string: true
+              connect_timeout_ms:
                 description: "Timeout for connecting to the origin. Default: 3000."
                 maximum: 600000.0
                 minimum: 1.0
@@ -4792,6 +4970,10 @@ spec:
                 description: How the site authenticates to its origin.
                 nullable: true
                 properties:
+                  everyoneMayRead:
+                    description: See `everyone_may_read`.
+                    nullable: true
+                    type: boolean
                   everyone_may_read:
                     description: >-
                       Whether every client of this site may read the content that the credentials
@@ -4829,6 +5011,16 @@ spec:
                       name.
                     nullable: true
                     type: object
+                  registryIdentities:
+                    additionalProperties:
+                      enum:
+                      - aws
+                      - google
+                      - azure
+                      type: string
+                    description: See `registry_identities`.
+                    nullable: true
+                    type: object
                   registry_identities:
                     additionalProperties:
                       enum:
@@ -4858,6 +5050,12 @@ spec:
                     description: "The service in signatures, for `s3`. Default: \"s3\"."
                     nullable: true
                     type: string
+                  tokenHosts:
+                    description: See `token_hosts`.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
                   token_hosts:
                     description: Hosts other than the origin's that may issue a registry's tokens.
                     items:
@@ -4872,10 +5070,22 @@ spec:
               errorPages:
                 additionalProperties:
                   type: string
+                description: See `error_pages`.
+                nullable: true
+                type: object
+              error_pages:
+                additionalProperties:
+                  type: string
                 description: HTML for the errors that Shoal generates, by status, such as `502` or `5xx`.
                 nullable: true
                 type: object
               firstByteTimeoutMs:
+                description: See `first_byte_timeout_ms`.
+                maximum: 600000.0
+                minimum: 1.0
+                nullable: true
+                x-kubernetes-int-or-string: true
+              first_byte_timeout_ms:
                 description: "Timeout for the origin's response headers. Default: 60000."
                 maximum: 600000.0
                 minimum: 1.0
@@ -4894,6 +5104,12 @@ spec:
                 description: Forwarding headers for the origin; none by default.
                 nullable: true
                 properties:
+                  addressHeader:
+                    description: See `address_header`.
+                    maxLength: 64
+                    minLength: 1
+                    nullable: true
+                    type: string
                   address_header:
                     description: >-
                       The header in which trusted proxies state the client's address, such as
@@ -4911,6 +5127,10 @@ spec:
                     description: "The headers to send: `none`, `x-forwarded` or `forwarded`. Default: \"none\"."
                     nullable: true
                     type: string
+                  sharedAddress:
+                    description: See `shared_address`.
+                    nullable: true
+                    type: boolean
                   shared_address:
                     description: Whether requests with a shareable response contain the client's address too.
                     nullable: true
@@ -4928,6 +5148,11 @@ spec:
                 description: When one of several origins is marked down.
                 nullable: true
                 properties:
+                  everyMs:
+                    description: See `every_ms`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
                   every_ms:
                     description: "Interval of active checks. Default: 5000."
                     minimum: 0.0
@@ -4944,6 +5169,11 @@ spec:
                       origin down; any other status marks it up.
                     nullable: true
                     type: string
+                  retryMs:
+                    description: See `retry_ms`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
                   retry_ms:
                     description: "How long an origin stays marked down. Default: 10000."
                     minimum: 0.0
@@ -4951,6 +5181,12 @@ spec:
                     x-kubernetes-int-or-string: true
                 type: object
               hostHeader:
+                description: See `host_header`.
+                enum:
+                - origin
+                - client
+                type: string
+              host_header:
                 description: "The `Host` sent to the origin: its own (`origin`) or the client's (`client`). Default: \"origin\"."
                 enum:
                 - origin
@@ -5042,11 +5278,21 @@ spec:
                 nullable: true
                 type: array
               maxObjectBytes:
-                description: "Largest body that is cached. Default: 68719476736."
+                description: See `max_object_bytes`.
                 minimum: 1.0
                 nullable: true
                 x-kubernetes-int-or-string: true
               maxUploadBytes:
+                description: See `max_upload_bytes`.
+                minimum: 0.0
+                nullable: true
+                x-kubernetes-int-or-string: true
+              max_object_bytes:
+                description: "Largest body that is cached. Default: 68719476736."
+                minimum: 1.0
+                nullable: true
+                x-kubernetes-int-or-string: true
+              max_upload_bytes:
                 description: "Largest request body; larger ones get 413. 0 is no limit. Default: 0."
                 minimum: 0.0
                 nullable: true
@@ -5061,10 +5307,28 @@ spec:
                 nullable: true
                 type: array
               modelHub:
+                description: See `model_hub`.
+                nullable: true
+                type: boolean
+              model_hub:
                 description: Adapt to the API of Hugging Face.
                 nullable: true
                 type: boolean
               moreOrigins:
+                description: See `more_origins`.
+                items:
+                  maxLength: 512
+                  minLength: 1
+                  type: string
+                maxItems: 7
+                nullable: true
+                type: array
+                x-kubernetes-validations:
+                - message: >-
+                    more_origins are http:// or https:// with host and port, without user, path and
+                    query
+                  rule: self.all(o, o.matches('^https?://[^/?#@]+/?$'))
+              more_origins:
                 description: Up to 7 further origins with the same content.
                 items:
                   maxLength: 512
@@ -5075,7 +5339,7 @@ spec:
                 type: array
                 x-kubernetes-validations:
                 - message: >-
-                    moreOrigins are http:// or https:// with host and port, without user, path and
+                    more_origins are http:// or https:// with host and port, without user, path and
                     query
                   rule: self.all(o, o.matches('^https?://[^/?#@]+/?$'))
               origin:
@@ -5092,16 +5356,57 @@ spec:
                     as in https://origin.example.com
                   rule: self.matches('^https?://[^/?#@]+/?$')
               originHost:
-                description: A fixed `Host` for the origin, instead of its own.
+                description: See `origin_host`.
                 nullable: true
                 type: string
               originPath:
+                description: See `origin_path`.
+                nullable: true
+                type: string
+              originTls:
+                description: See `origin_tls`.
+                nullable: true
+                properties:
+                  ca:
+                    description: See `origin_tls`.
+                    nullable: true
+                    type: string
+                  clientCert:
+                    description: See `origin_tls`.
+                    nullable: true
+                    type: string
+                  clientKey:
+                    description: See `origin_tls`.
+                    nullable: true
+                    type: string
+                  client_cert:
+                    description: See `origin_tls`.
+                    nullable: true
+                    type: string
+                  client_key:
+                    description: See `origin_tls`.
+                    nullable: true
+                    type: string
+                  serverName:
+                    description: See `origin_tls`.
+                    nullable: true
+                    type: string
+                  server_name:
+                    description: See `origin_tls`.
+                    nullable: true
+                    type: string
+                type: object
+              origin_host:
+                description: A fixed `Host` for the origin, instead of its own.
+                nullable: true
+                type: string
+              origin_path:
                 description: >-
                   A path that is put before the path of every request to the origin, such as
                   `/bucket/www`.
                 nullable: true
                 type: string
-              originTls:
+              origin_tls:
                 description: >-
                   CA, server name and client certificate for the origin. The files are in
                   `node.secrets_dir`.
@@ -5111,12 +5416,24 @@ spec:
                     description: "PEM file with more CAs, trusted for all hosts of this site: origins, registries, redirects, links and token servers."
                     nullable: true
                     type: string
+                  clientCert:
+                    description: See `client_cert`.
+                    nullable: true
+                    type: string
+                  clientKey:
+                    description: See `client_key`.
+                    nullable: true
+                    type: string
                   client_cert:
                     description: PEM file with the certificate chain that nodes present.
                     nullable: true
                     type: string
                   client_key:
                     description: PEM file with the private key; `client_cert` by default.
+                    nullable: true
+                    type: string
+                  serverName:
+                    description: See `server_name`.
                     nullable: true
                     type: string
                   server_name:
@@ -5147,6 +5464,11 @@ spec:
                       description: Replaces the site's `balance`.
                       nullable: true
                       type: string
+                    betweenBytesTimeoutMs:
+                      description: See `between_bytes_timeout_ms`.
+                      minimum: 0.0
+                      nullable: true
+                      x-kubernetes-int-or-string: true
                     between_bytes_timeout_ms:
                       description: Replaces the site's `between_bytes_timeout_ms`.
                       minimum: 0.0
@@ -5158,11 +5480,21 @@ spec:
                         limits.
                       nullable: true
                       properties:
+                        bytesPerS:
+                          description: See `bytes_per_s`.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
                         bytes_per_s:
                           description: Bytes of response bodies per second, at least 64 KiB.
                           minimum: 0.0
                           nullable: true
                           x-kubernetes-int-or-string: true
+                        concurrentRequests:
+                          description: See `concurrent_requests`.
+                          minimum: 0.0
+                          nullable: true
+                          type: integer
                         concurrent_requests:
                           description: >-
                             Requests at a time. A request counts until its body has been read; an event
@@ -5170,13 +5502,28 @@ spec:
                           minimum: 0.0
                           nullable: true
                           type: integer
+                        maxPauseS:
+                          description: See `max_pause_s`.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
                         max_pause_s:
                           description: "Longest pause after a `Retry-After`, up to 600; 0 turns pauses off. Set it alone to get pauses without other limits. Default: 30."
                           minimum: 0.0
                           nullable: true
                           x-kubernetes-int-or-string: true
+                        nodeRequests:
+                          description: See `node_requests`.
+                          minimum: 0.0
+                          nullable: true
+                          type: integer
                         node_requests:
                           description: "Requests of each node that wait for response headers. Streams and downloads do not count once they have begun. It applies to every site; further requests wait up to `first_byte_timeout_ms`. Default: 512."
+                          minimum: 0.0
+                          nullable: true
+                          type: integer
+                        requestsPerS:
+                          description: See `requests_per_s`.
                           minimum: 0.0
                           nullable: true
                           type: integer
@@ -5187,6 +5534,11 @@ spec:
                           minimum: 0.0
                           nullable: true
                           type: integer
+                        waitMs:
+                          description: See `wait_ms`.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
                         wait_ms:
                           description: "How long a client's request waits for the budget. Default: 10000."
                           minimum: 0.0
@@ -5197,12 +5549,26 @@ spec:
                       description: Replaces the site's `buffer`.
                       nullable: true
                       properties:
+                        chunkedRequests:
+                          description: See `chunked_requests`.
+                          nullable: true
+                          type: boolean
                         chunked_requests:
                           description: >-
                             Also buffer uploads without `Content-Length`. Leave it off if clients read the
                             response while they send.
                           nullable: true
                           type: boolean
+                        requestBytes:
+                          description: See `request_bytes`.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
+                        requestPauseMs:
+                          description: See `request_pause_ms`.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
                         request_bytes:
                           description: "Largest upload that is buffered, up to 1 GiB; 0 turns this off. Default: 16777216."
                           minimum: 0.0
@@ -5210,6 +5576,11 @@ spec:
                           x-kubernetes-int-or-string: true
                         request_pause_ms:
                           description: "If a client pauses for longer, its upload is streamed, since it may be waiting for the response. Default: 10000."
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
+                        responseBytes:
+                          description: See `response_bytes`.
                           minimum: 0.0
                           nullable: true
                           x-kubernetes-int-or-string: true
@@ -5223,6 +5594,23 @@ spec:
                       description: Replaces the site's `bypass`.
                       nullable: true
                       type: boolean
+                    bypassIf:
+                      description: See `bypass_if`.
+                      nullable: true
+                      properties:
+                        headers:
+                          description: See `bypass_if`.
+                          items:
+                            type: string
+                          nullable: true
+                          type: array
+                        query:
+                          description: See `bypass_if`.
+                          items:
+                            type: string
+                          nullable: true
+                          type: array
+                      type: object
                     bypass_if:
                       description: Adds to the site's `bypass_if`.
                       nullable: true
@@ -5240,6 +5628,74 @@ spec:
                           nullable: true
                           type: array
                       type: object
+                    clientDirectives:
+                      allOf:
+                      - enum:
+                        - ignore
+                        - safe
+                        - all
+                      description: See `client_directives`.
+                      nullable: true
+                      type: string
+                    clientLimits:
+                      description: See `client_limits`.
+                      nullable: true
+                      properties:
+                        burstS:
+                          description: See `client_limits`.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
+                        burst_s:
+                          description: See `client_limits`.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
+                        countOnly:
+                          description: See `client_limits`.
+                          nullable: true
+                          type: boolean
+                        count_only:
+                          description: See `client_limits`.
+                          nullable: true
+                          type: boolean
+                        exempt:
+                          description: See `client_limits`.
+                          items:
+                            type: string
+                          nullable: true
+                          type: array
+                        missesPerS:
+                          description: See `client_limits`.
+                          minimum: 0.0
+                          nullable: true
+                          type: integer
+                        misses_per_s:
+                          description: See `client_limits`.
+                          minimum: 0.0
+                          nullable: true
+                          type: integer
+                        requestsPerMin:
+                          description: See `client_limits`.
+                          minimum: 0.0
+                          nullable: true
+                          type: integer
+                        requestsPerS:
+                          description: See `client_limits`.
+                          minimum: 0.0
+                          nullable: true
+                          type: integer
+                        requests_per_min:
+                          description: See `client_limits`.
+                          minimum: 0.0
+                          nullable: true
+                          type: integer
+                        requests_per_s:
+                          description: See `client_limits`.
+                          minimum: 0.0
+                          nullable: true
+                          type: integer
+                      type: object
                     client_directives:
                       allOf:
                       - enum:
@@ -5253,11 +5709,20 @@ spec:
                       description: Limits of its own, with the site's rates where it sets none; `{}` for no limits.
                       nullable: true
                       properties:
+                        burstS:
+                          description: See `burst_s`.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
                         burst_s:
                           description: "How many seconds of each rate a client may use at once, up to 3600. Default: 10."
                           minimum: 0.0
                           nullable: true
                           x-kubernetes-int-or-string: true
+                        countOnly:
+                          description: See `count_only`.
+                          nullable: true
+                          type: boolean
                         count_only:
                           description: Count requests over a limit in `shoal_site_limited_total`, but serve them.
                           nullable: true
@@ -5268,8 +5733,23 @@ spec:
                             type: string
                           nullable: true
                           type: array
+                        missesPerS:
+                          description: See `misses_per_s`.
+                          minimum: 0.0
+                          nullable: true
+                          type: integer
                         misses_per_s:
                           description: Requests per second that need the origin, without a unit.
+                          minimum: 0.0
+                          nullable: true
+                          type: integer
+                        requestsPerMin:
+                          description: See `requests_per_min`.
+                          minimum: 0.0
+                          nullable: true
+                          type: integer
+                        requestsPerS:
+                          description: See `requests_per_s`.
                           minimum: 0.0
                           nullable: true
                           type: integer
@@ -5303,8 +5783,18 @@ spec:
                           maxItems: 3
                           nullable: true
                           type: array
+                        maxBytes:
+                          description: See `max_bytes`.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
                         max_bytes:
                           description: "Largest body that is compressed, up to 32 MiB. Default: 8388608."
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
+                        minBytes:
+                          description: See `min_bytes`.
                           minimum: 0.0
                           nullable: true
                           x-kubernetes-int-or-string: true
@@ -5323,6 +5813,11 @@ spec:
                           nullable: true
                           type: array
                       type: object
+                    connectTimeoutMs:
+                      description: See `connect_timeout_ms`.
+                      minimum: 0.0
+                      nullable: true
+                      x-kubernetes-int-or-string: true
                     connect_timeout_ms:
                       description: Replaces the site's `connect_timeout_ms`.
                       minimum: 0.0
@@ -5367,6 +5862,12 @@ spec:
                         (`false`).
                       nullable: true
                       type: boolean
+                    errorPages:
+                      additionalProperties:
+                        type: string
+                      description: See `error_pages`.
+                      nullable: true
+                      type: object
                     error_pages:
                       additionalProperties:
                         type: string
@@ -5381,6 +5882,11 @@ spec:
                         type: string
                       nullable: true
                       type: array
+                    firstByteTimeoutMs:
+                      description: See `first_byte_timeout_ms`.
+                      minimum: 0.0
+                      nullable: true
+                      x-kubernetes-int-or-string: true
                     first_byte_timeout_ms:
                       description: Replaces the site's `first_byte_timeout_ms`.
                       minimum: 0.0
@@ -5394,6 +5900,14 @@ spec:
                       type: array
                     glob:
                       description: Applies to paths that match this pattern, in which `*` matches any text.
+                      nullable: true
+                      type: string
+                    hostHeader:
+                      allOf:
+                      - enum:
+                        - origin
+                        - client
+                      description: See `host_header`.
                       nullable: true
                       type: string
                     host_header:
@@ -5450,6 +5964,16 @@ spec:
                           nullable: true
                           type: boolean
                       type: object
+                    maxObjectBytes:
+                      description: See `max_object_bytes`.
+                      minimum: 0.0
+                      nullable: true
+                      x-kubernetes-int-or-string: true
+                    maxUploadBytes:
+                      description: See `max_upload_bytes`.
+                      minimum: 0.0
+                      nullable: true
+                      x-kubernetes-int-or-string: true
                     max_object_bytes:
                       description: Replaces the site's `max_object_bytes`.
                       minimum: 0.0
@@ -5470,6 +5994,12 @@ spec:
                         type: string
                       nullable: true
                       type: array
+                    moreOrigins:
+                      description: See `more_origins`.
+                      items:
+                        type: string
+                      nullable: true
+                      type: array
                     more_origins:
                       description: Replaces the site's `more_origins`.
                       items:
@@ -5480,6 +6010,14 @@ spec:
                       description: >-
                         Another origin, which gets none of the site's credentials and
                         `request_headers.set`.
+                      nullable: true
+                      type: string
+                    originHost:
+                      description: See `origin_host`.
+                      nullable: true
+                      type: string
+                    originPath:
+                      description: See `origin_path`.
                       nullable: true
                       type: string
                     origin_host:
@@ -5503,6 +6041,23 @@ spec:
                       description: Applies to paths with this prefix.
                       nullable: true
                       type: string
+                    requestHeaders:
+                      description: See `request_headers`.
+                      nullable: true
+                      properties:
+                        remove:
+                          description: See `request_headers`.
+                          items:
+                            type: string
+                          nullable: true
+                          type: array
+                        set:
+                          additionalProperties:
+                            type: string
+                          description: See `request_headers`.
+                          nullable: true
+                          type: object
+                      type: object
                     request_headers:
                       description: Applied after the site's `request_headers`.
                       nullable: true
@@ -5517,6 +6072,23 @@ spec:
                           additionalProperties:
                             type: string
                           description: Headers to set, replacing existing ones.
+                          nullable: true
+                          type: object
+                      type: object
+                    responseHeaders:
+                      description: See `response_headers`.
+                      nullable: true
+                      properties:
+                        remove:
+                          description: See `response_headers`.
+                          items:
+                            type: string
+                          nullable: true
+                          type: array
+                        set:
+                          additionalProperties:
+                            type: string
+                          description: See `response_headers`.
                           nullable: true
                           type: object
                       type: object
@@ -5537,14 +6109,31 @@ spec:
                           nullable: true
                           type: object
                       type: object
+                    rewriteRedirects:
+                      description: See `rewrite_redirects`.
+                      nullable: true
+                      type: boolean
                     rewrite_redirects:
                       description: Replaces the site's `rewrite_redirects`.
+                      nullable: true
+                      type: boolean
+                    serveWhenCutOff:
+                      description: See `serve_when_cut_off`.
                       nullable: true
                       type: boolean
                     serve_when_cut_off:
                       description: Replaces the site's `serve_when_cut_off`.
                       nullable: true
                       type: boolean
+                    setCookie:
+                      allOf:
+                      - enum:
+                        - pass
+                        - strip
+                        - store
+                      description: See `set_cookie`.
+                      nullable: true
+                      type: string
                     set_cookie:
                       allOf:
                       - enum:
@@ -5554,6 +6143,10 @@ spec:
                       description: Replaces the site's `set_cookie`.
                       nullable: true
                       type: string
+                    stripPrefix:
+                      description: See `strip_prefix`.
+                      nullable: true
+                      type: boolean
                     strip_prefix:
                       description: Remove `prefix`, except its final `/`, from the path that the origin gets.
                       nullable: true
@@ -5568,8 +6161,18 @@ spec:
                       description: Replaces the site's `ttl`.
                       nullable: true
                       properties:
+                        defaultS:
+                          description: See `default_s`.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
                         default_s:
                           description: Lifetime if the origin states none.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
+                        forcedS:
+                          description: See `forced_s`.
                           minimum: 0.0
                           nullable: true
                           x-kubernetes-int-or-string: true
@@ -5578,8 +6181,18 @@ spec:
                           minimum: 0.0
                           nullable: true
                           x-kubernetes-int-or-string: true
+                        maxS:
+                          description: See `max_s`.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
                         max_s:
                           description: Longest lifetime that the origin can state, except with `immutable`.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
+                        minS:
+                          description: See `min_s`.
                           minimum: 0.0
                           nullable: true
                           x-kubernetes-int-or-string: true
@@ -5590,6 +6203,13 @@ spec:
                           minimum: 0.0
                           nullable: true
                           x-kubernetes-int-or-string: true
+                        negativeS:
+                          additionalProperties:
+                            minimum: 0.0
+                            x-kubernetes-int-or-string: true
+                          description: See `negative_s`.
+                          nullable: true
+                          type: object
                         negative_s:
                           additionalProperties:
                             minimum: 0.0
@@ -5597,6 +6217,25 @@ spec:
                           description: Lifetimes by status, such as `404` or `5xx`, if the origin states none.
                           nullable: true
                           type: object
+                        staleAfterMs:
+                          description: See `stale_after_ms`.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
+                        staleDespiteSMaxage:
+                          description: See `stale_despite_s_maxage`.
+                          nullable: true
+                          type: boolean
+                        staleIfErrorS:
+                          description: See `stale_if_error_s`.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
+                        staleWhileRevalidateS:
+                          description: See `stale_while_revalidate_s`.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
                         stale_after_ms:
                           description: >-
                             How long a request waits for the origin before it gets the copy that
@@ -5619,6 +6258,14 @@ spec:
                           nullable: true
                           x-kubernetes-int-or-string: true
                       type: object
+                    unclearAge:
+                      allOf:
+                      - enum:
+                        - ignore
+                        - stale
+                      description: See `unclear_age`.
+                      nullable: true
+                      type: string
                     unclear_age:
                       allOf:
                       - enum:
@@ -5631,6 +6278,11 @@ spec:
                       description: Replaces the site's `upgrade`.
                       nullable: true
                       properties:
+                        idleMs:
+                          description: See `idle_ms`.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
                         idle_ms:
                           description: "Longest time without a byte in either direction, in milliseconds. Default: 300000."
                           minimum: 0.0
@@ -5672,6 +6324,12 @@ spec:
                       type: string
                     nullable: true
                     type: array
+                  passTagsTo:
+                    description: See `pass_tags_to`.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
                   pass_tags_to:
                     description: Address ranges of child caches, which receive the headers with tags.
                     items:
@@ -5684,6 +6342,10 @@ spec:
                     type: boolean
                 type: object
               recordNames:
+                description: See `record_names`.
+                nullable: true
+                type: boolean
+              record_names:
                 description: >-
                   Keep the names of requested images, models and URLs in the nodes' memory, for
                   `shoal ls`.
@@ -5699,6 +6361,23 @@ spec:
                 nullable: true
                 type: array
               requestHeaders:
+                description: See `request_headers`.
+                nullable: true
+                properties:
+                  remove:
+                    description: See `request_headers`.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
+                  set:
+                    additionalProperties:
+                      type: string
+                    description: See `request_headers`.
+                    nullable: true
+                    type: object
+                type: object
+              request_headers:
                 description: >-
                   Headers to `set` and `remove` in requests to the origin, except framing,
                   hop-by-hop, `Range` and conditional headers.
@@ -5718,6 +6397,23 @@ spec:
                     type: object
                 type: object
               responseHeaders:
+                description: See `response_headers`.
+                nullable: true
+                properties:
+                  remove:
+                    description: See `response_headers`.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
+                  set:
+                    additionalProperties:
+                      type: string
+                    description: See `response_headers`.
+                    nullable: true
+                    type: object
+                type: object
+              response_headers:
                 description: >-
                   Headers to `set` and `remove` in responses to clients, with the same exceptions
                   as in requests. Errors get no lifetime from them.
@@ -5737,6 +6433,10 @@ spec:
                     type: object
                 type: object
               rewriteRedirects:
+                description: See `rewrite_redirects`.
+                nullable: true
+                type: boolean
+              rewrite_redirects:
                 description: "Rewrite redirects to the origin so that they point to the cache. Default: true."
                 nullable: true
                 type: boolean
@@ -5746,6 +6446,18 @@ spec:
                   "origin"`.
                 nullable: true
                 properties:
+                  credentialHeaders:
+                    description: See `credential_headers`.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
+                  credentialParameters:
+                    description: See `credential_parameters`.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
                   credential_headers:
                     description: Usually harmless request headers by which this origin identifies clients.
                     items:
@@ -5754,6 +6466,18 @@ spec:
                     type: array
                   credential_parameters:
                     description: Query parameters that are signatures or tokens, besides the known ones.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
+                  harmlessHeaders:
+                    description: See `harmless_headers`.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
+                  harmlessParameters:
+                    description: See `harmless_parameters`.
                     items:
                       type: string
                     nullable: true
@@ -5770,6 +6494,11 @@ spec:
                       type: string
                     nullable: true
                     type: array
+                  rememberS:
+                    description: See `remember_s`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
                   remember_s:
                     description: "How long a permission is remembered, in seconds. Default: 300."
                     minimum: 0.0
@@ -5786,12 +6515,23 @@ spec:
                     type: string
                 type: object
               serveWhenCutOff:
+                description: See `serve_when_cut_off`.
+                nullable: true
+                type: boolean
+              serve_when_cut_off:
                 description: >-
                   Serve fresh responses without revalidation even on a node that is cut off, and
                   may have missed a purge.
                 nullable: true
                 type: boolean
               setCookie:
+                description: See `set_cookie`.
+                enum:
+                - pass
+                - strip
+                - store
+                type: string
+              set_cookie:
                 description: "Responses with `Set-Cookie` are not shared (`pass`), shared without the cookies (`strip`), or shared with them (`store`). Default: \"pass\"."
                 enum:
                 - pass
@@ -5799,6 +6539,29 @@ spec:
                 - store
                 type: string
               signedUrls:
+                description: See `signed_urls`.
+                nullable: true
+                properties:
+                  keys:
+                    description: See `signed_urls`.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
+                  unsignedPrefixes:
+                    description: See `signed_urls`.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
+                  unsigned_prefixes:
+                    description: See `signed_urls`.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
+                type: object
+              signed_urls:
                 description: Serve only requests with a valid signature; others get 403.
                 nullable: true
                 properties:
@@ -5806,6 +6569,12 @@ spec:
                     description: >-
                       Up to 8 files in `node.secrets_dir`, each with a key in base64url. A
                       signature's `KeyName` selects the file.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
+                  unsignedPrefixes:
+                    description: See `unsigned_prefixes`.
                     items:
                       type: string
                     nullable: true
@@ -5839,8 +6608,18 @@ spec:
                 description: How long responses are fresh, and may be served stale.
                 nullable: true
                 properties:
+                  defaultS:
+                    description: See `default_s`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
                   default_s:
                     description: Lifetime if the origin states none.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  forcedS:
+                    description: See `forced_s`.
                     minimum: 0.0
                     nullable: true
                     x-kubernetes-int-or-string: true
@@ -5849,8 +6628,18 @@ spec:
                     minimum: 0.0
                     nullable: true
                     x-kubernetes-int-or-string: true
+                  maxS:
+                    description: See `max_s`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
                   max_s:
                     description: Longest lifetime that the origin can state, except with `immutable`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  minS:
+                    description: See `min_s`.
                     minimum: 0.0
                     nullable: true
                     x-kubernetes-int-or-string: true
@@ -5861,6 +6650,13 @@ spec:
                     minimum: 0.0
                     nullable: true
                     x-kubernetes-int-or-string: true
+                  negativeS:
+                    additionalProperties:
+                      minimum: 0.0
+                      x-kubernetes-int-or-string: true
+                    description: See `negative_s`.
+                    nullable: true
+                    type: object
                   negative_s:
                     additionalProperties:
                       minimum: 0.0
@@ -5868,6 +6664,25 @@ spec:
                     description: Lifetimes by status, such as `404` or `5xx`, if the origin states none.
                     nullable: true
                     type: object
+                  staleAfterMs:
+                    description: See `stale_after_ms`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  staleDespiteSMaxage:
+                    description: See `stale_despite_s_maxage`.
+                    nullable: true
+                    type: boolean
+                  staleIfErrorS:
+                    description: See `stale_if_error_s`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  staleWhileRevalidateS:
+                    description: See `stale_while_revalidate_s`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
                   stale_after_ms:
                     description: >-
                       How long a request waits for the origin before it gets the copy that
@@ -5891,6 +6706,12 @@ spec:
                     x-kubernetes-int-or-string: true
                 type: object
               unclearAge:
+                description: See `unclear_age`.
+                enum:
+                - ignore
+                - stale
+                type: string
+              unclear_age:
                 description: "For an `Age` that is not a single number: use the first value of a list and ignore invalid ones (`ignore`), or treat the response as `stale`. Default: \"ignore\"."
                 enum:
                 - ignore
@@ -5900,6 +6721,11 @@ spec:
                 description: Protocols that connections may switch to, such as WebSocket.
                 nullable: true
                 properties:
+                  idleMs:
+                    description: See `idle_ms`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
                   idle_ms:
                     description: "Longest time without a byte in either direction, in milliseconds. Default: 300000."
                     minimum: 0.0
