@@ -2,7 +2,6 @@
 
 import json
 import pathlib
-import re
 from collections.abc import Callable
 
 import yaml
@@ -18,11 +17,11 @@ HEADERS = {"web-origin": 'add_header Cache-Control "max-age=600";', "object-stor
 
 
 def read_site(example: str) -> dict[str, object]:
-    """The example's CacheSite, with the keys that nodes read."""
+    """The site keys of the example's CacheSite."""
     documents = yaml.safe_load_all((EXAMPLES / example / "site.yaml").read_text())
     spec = next(it["spec"] for it in documents if it["kind"] == "CacheSite")
     del spec["clusterRef"]
-    return {re.sub("[A-Z]", lambda it: f"_{it[0].lower()}", key): value for key, value in spec.items()}
+    return dict(spec)
 
 
 def format_toml(value: object) -> str:

@@ -90,7 +90,7 @@ fn pods_have_requests_and_a_limit_that_fits() {
     let effective = |resources: serde_json::Value| {
         let pool = pool(json!({
             "clusterRef": { "name": "demo" }, "resources": resources,
-            "storage": { "request": false },
+            "storage": { "size": "20Gi", "request": false },
         }));
         let pod = pods::node(&cluster(json!({})), &pool, "edge-x");
         let resources = pod.spec.unwrap().containers[0].resources.clone().unwrap();
