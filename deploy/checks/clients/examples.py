@@ -3,6 +3,7 @@
 import json
 import pathlib
 from collections.abc import Callable
+from typing import Any
 
 import yaml
 from bench import Bench, Case, originals, run
@@ -16,7 +17,7 @@ FILE_BYTES = 3_000_000
 HEADERS = {"web-origin": 'add_header Cache-Control "max-age=600";', "object-store": ""}
 
 
-def read_site(example: str) -> dict[str, object]:
+def read_site(example: str) -> dict[str, Any]:
     """The site keys of the example's CacheSite."""
     documents = yaml.safe_load_all((EXAMPLES / example / "site.yaml").read_text())
     spec = next(it["spec"] for it in documents if it["kind"] == "CacheSite")
@@ -32,10 +33,12 @@ def format_toml(value: object) -> str:
     return json.dumps(value)
 
 
-def list_flags(site: dict[str, object]) -> tuple[str, ...]:
+def list_flags(site: dict[str, Any]) -> tuple[str, ...]:
     """The flags of `shoal up` for a site, except for its origin."""
     flags = ["--preset", str(site["preset"])] if "preset" in site else []
-    for key in site.keys() - {"origin", "preset"}:
+    for host in site["hosts"]:
+        flags += ["--host", host]
+    for key in site.keys() - {"hosts", "origin", "preset"}:
         flags += ["--site", f"{key}={format_toml(site[key])}"]
     return tuple(flags)
 
@@ -55,17 +58,14 @@ def download_file(bench: Bench, example: str) -> Case:
     if example not in HEADERS:
         raise Trouble(f"add the example {example} to HEADERS in examples.py")
     site = read_site(example)
-    hosts = site["hosts"]
-    if not isinstance(hosts, list):
-        raise Trouble(f"the hosts of the example {example} are no list")
+    host = site["hosts"][0]
     file = bench.new_folder("files") / "file"
     file.write_bytes(bench.content(FILE_BYTES))
 
     def download(edge: str, home: pathlib.Path) -> None:
-        run(home, "curl", "--silent", "--show-error", "--fail", "--header", f"Host: {hosts[0]}",
-            "--output", "file", f"{edge}/file")
-        run(home, "curl", "--silent", "--show-error", "--fail", "--header", f"Host: {hosts[0]}",
-            "--dump-header", "head", "--output", "file", f"{edge}/file")
+        for _ in range(2):
+            run(home, "curl", "--silent", "--show-error", "--fail", "--header", f"Host: {host}",
+                "--dump-header", "head", "--output", "file", f"{edge}/file")
         if "; hit" not in (home / "head").read_text():
             raise Trouble("the second request is no hit")
     return Case(bench.files(file.parent, rules=HEADERS[example]), download, originals(file), list_flags(site))

@@ -84,8 +84,9 @@ def pull_on_machines(bench: Bench) -> str:
     denied, unlisted = origin.removeprefix("http://"), url.removeprefix("http://")
     rule = f'{{prefix = "/v2/{denied.replace(":", "__")}/", deny = true, message = "{MESSAGE}"}}'
     site = flags(f'registries=["*.registries.localhost={bench.proxy(url)}", "{denied}={origin}"]',
-                 f"path=[{rule}]", 'hosts=["127.0.0.1"]')
-    cluster = Cluster(bench.lab, "cluster", "--super-nodes", "1", "--nodes", "2", "--origin", origin, *site)
+                 f"path=[{rule}]")
+    cluster = Cluster(bench.lab, "cluster", "--super-nodes", "1", "--nodes", "2", "--origin", origin,
+                      "--host", "127.0.0.1", *site)
     first = cluster.nodes[0]
     if fetch(f"{first.admin}/readyz?mirror=other.test")[0] != 503:
         raise Trouble("a node is ready as a mirror for a host without a site")
