@@ -83,6 +83,7 @@ pub(super) async fn run(
     let store = node.counters.store.clone();
     let memory = BudgetKeeper::new(store, cache, &running.config.node, &running.metrics)?;
     groups.session.for_control().spawn_until_stopped("memory-budget", memory.run());
+    running.sites.send_replace(Some(node.sites.current()));
     let lent = service.lent_objects();
     let prefetches = Arc::<PrefetchJobs>::default();
     node.enable_admin(running, cache, prefetches.clone(), &groups);
