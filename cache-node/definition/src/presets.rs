@@ -62,11 +62,11 @@ pub fn fill_table(table: &mut ListTable<'_>) -> Result<(), (usize, SiteFault)> {
     let wrong = |remedy| (named.span().start, SiteFault::new("preset", name, remedy));
     let preset = SitePreset::find(name).map_err(wrong)?;
     let mut parsed = DeTable::parse(preset.keys).map(Spanned::into_inner).unwrap_or_default();
-    if entries.get("ttl").is_some_and(|ttl| ttl.get_ref().get("forced_s").is_some()) {
-        if let Some(DeValue::Array(rules)) = parsed.get_mut("path").map(Spanned::get_mut) {
-            let kept = rules.iter().filter(|rule| rule.get_ref().get("ttl").is_none());
-            *rules = kept.cloned().collect();
-        }
+    if entries.get("ttl").is_some_and(|ttl| ttl.get_ref().get("forced_s").is_some())
+        && let Some(DeValue::Array(rules)) = parsed.get_mut("path").map(Spanned::get_mut)
+    {
+        let kept = rules.iter().filter(|rule| rule.get_ref().get("ttl").is_none());
+        *rules = kept.cloned().collect();
     }
     let merges = !is_complete(|key| entries.contains_key(key));
     for (key, value) in parsed {

@@ -158,9 +158,8 @@ impl CacheNode {
         let NodeCounters { store, transfer, .. } = &counters;
         let control = channels.for_control(&groups.tier);
         let auto = AutoRole::prepare(running, &control, counters.capacity_mib()).await?;
-        let following =
-            follow_tier(running, cache, &channels, &sites, &counters, auto.clone(), groups);
-        let directory = following.await?;
+        let directory =
+            follow_tier(running, cache, &channels, &sites, &counters, auto.clone(), groups).await?;
         let fills = Arc::<Fills>::default();
         let sealer = Sealer::new(cache.secret.as_bytes());
         let (queue, copies) = mpsc::channel(COPY_QUEUE_MAX);
@@ -203,8 +202,8 @@ impl CacheNode {
         flights.spawn_until_stopped("copies", pull_copies(fetcher.clone(), copies));
         let edge = open_edge(running, cache, &sites, &fetcher, &counters, session).await?;
         let pins = start_pins(running, cache, store, &directory, &fetcher, session)?;
-        let handoff =
-            HandoffRunner::new(store.clone(), directory.clone(), fetcher.copies().clone());
+        let sender = fetcher.copies().clone();
+        let handoff = HandoffRunner::new(store.clone(), directory.clone(), sender);
         let drain = start_drain(running, handoff, &edge, &pins, auto.clone(), session)?;
         let edge = Arc::new(edge);
         let node =
