@@ -3649,7 +3649,7 @@ spec:
                     !has(self.nodePort))
               storage:
                 default:
-                  size: 20Gi
+                  size: 10Gi
                   type: Ephemeral
                 description: Where a node stores objects.
                 properties:
@@ -3660,7 +3660,7 @@ spec:
                     nullable: true
                     type: boolean
                   size:
-                    default: 20Gi
+                    default: 10Gi
                     description: |-
                       Its size. The store uses up to nine tenths of it, and a smaller part below 1Gi. Existing
                       volumes grow if their storage class allows that, and never shrink.

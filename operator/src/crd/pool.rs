@@ -169,7 +169,9 @@ pub struct PoolStorage {
 
 impl Default for PoolStorage {
     fn default() -> Self {
-        let size = Quantity("20Gi".to_owned());
+        // GKE Autopilot refuses pods that request more ephemeral storage. The API server stores the
+        // default when a pool is created, so existing pools keep theirs.
+        let size = Quantity("10Gi".to_owned());
         Self { r#type: StorageType::default(), size, storage_class_name: None, request: None }
     }
 }

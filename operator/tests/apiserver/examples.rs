@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::chart::tools;
 use crate::plane::{ControlPlane, eventually, programs};
@@ -37,7 +37,7 @@ async fn definitions_are_updated_by_hand_and_outlive_the_operator() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let at = |path: &str| root.join(path).display().to_string();
     let own = at("deploy/crds");
-    kubectl(&plane, &["create", "--field-manager=helm", "--filename", &own]).unwrap();
+    a_pool_keeps_the_default_size_of_its_release(&plane, &root).await;
     let old = r#"{"spec":{"names":{"shortNames":["older"]}}}"#;
     let crd = "crd/cachepools.shoal.dev";
     let patch = ["patch", crd, "--type=merge", "--field-manager=helm", "--patch", old];
@@ -83,6 +83,39 @@ async fn definitions_are_updated_by_hand_and_outlive_the_operator() {
         kubectl(&plane, &["delete", "--filename", &own]).ok()
     })
     .await;
+}
+
+/// Creates pools under the CRDs of release 0.4, whose default size is larger, and then updates the CRDs.
+async fn a_pool_keeps_the_default_size_of_its_release(plane: &ControlPlane, root: &Path) {
+    let at = |path: &str| root.join(path).display().to_string();
+    let crds = ["apply", "--server-side", "--field-manager=helm", "--filename"];
+    kubectl(plane, &[&crds[..], &[&at("ci/compat/0.4-bd49145/surface/crds")]].concat()).unwrap();
+    let apply = |name: &str, storage: Value, how: &str| {
+        let mut spec = json!({ "clusterRef": { "name": "a" }, "storage": storage });
+        spec.as_object_mut().unwrap().retain(|_, value| !value.is_null());
+        let pool = json!({
+            "apiVersion": "shoal.dev/v1alpha1", "kind": "CachePool", "metadata": { "name": name },
+            "spec": spec,
+        });
+        let file = plane.file("pool.json").display().to_string();
+        std::fs::write(&file, pool.to_string()).unwrap();
+        let size = "--output=jsonpath={.spec.storage.size}";
+        kubectl(plane, &["apply", "--filename", &file, size, how]).ok()
+    };
+    let apply_all = || {
+        Some([
+            apply("client", Value::Null, "--server-side=false")?,
+            apply("server", Value::Null, "--server-side")?,
+            apply("volume", json!({ "type": "Volume" }), "--server-side")?,
+        ])
+    };
+    assert_eq!(eventually("the old CRD", || async { apply_all() }).await, ["20Gi"; 3]);
+    kubectl(plane, &[&crds[..], &[&at("deploy/crds")]].concat()).unwrap();
+    eventually("the new default", || async {
+        apply("new", Value::Null, "--dry-run=server").filter(|size| size == "10Gi")
+    })
+    .await;
+    assert_eq!(apply_all().unwrap(), ["20Gi"; 3]);
 }
 
 /// Applies a folder as Argo CD does, and asserts that Argo CD would report no drift: the API server

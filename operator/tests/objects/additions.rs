@@ -90,7 +90,7 @@ fn pods_have_requests_and_a_limit_that_fits() {
     let effective = |resources: serde_json::Value| {
         let pool = pool(json!({
             "clusterRef": { "name": "demo" }, "resources": resources,
-            "storage": { "request": false },
+            "storage": { "size": "20Gi", "request": false },
         }));
         let pod = pods::node(&cluster(json!({})), &pool, "edge-x");
         let resources = pod.spec.unwrap().containers[0].resources.clone().unwrap();
@@ -114,7 +114,7 @@ fn pods_have_requests_and_a_limit_that_fits() {
 #[test]
 fn memory_limit_grows_with_the_nodes_own_limits() {
     let limit_mib = |more: serde_json::Value| {
-        let mut spec = json!({ "clusterRef": { "name": "demo" } });
+        let mut spec = json!({ "clusterRef": { "name": "demo" }, "storage": { "size": "20Gi" } });
         spec.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
         sizes::MemoryNeed::for_node(&cluster(json!({})), &pool(spec)).peak_bytes >> 20
     };

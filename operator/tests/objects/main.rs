@@ -268,7 +268,8 @@ fn otlp_change_restarts_all_members() {
 /// Adding a field to the CRD must not restart existing pods.
 #[test]
 fn unused_settings_do_not_change_the_hash() {
-    let pool = pool(json!({ "clusterRef": { "name": "demo" } }));
+    // The API server has stored the default size of earlier releases in their pools.
+    let pool = pool(json!({ "clusterRef": { "name": "demo" }, "storage": { "size": "20Gi" } }));
     let plain = cluster(json!({}));
     assert_eq!(template::super_template(&plain), "ea65216126226163");
     assert_eq!(template::node_template(&plain, &pool), "88e0a5a4378fcf67");

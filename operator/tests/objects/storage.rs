@@ -21,14 +21,14 @@ fn new_pools_request_their_storage_and_running_pools_stay_as_they_are() {
     let earlier = json!({ "selector": "a=b" });
     let requesting = json!({ "selector": "a=b", "storageRequested": true });
     for (spec, status, request) in [
-        (json!({}), &new, json!("20Gi")),
-        (json!({}), &json!({ "desiredReplicas": 2 }), json!("20Gi")),
-        (json!({}), &requesting, json!("20Gi")),
+        (json!({}), &new, json!("10Gi")),
+        (json!({}), &json!({ "desiredReplicas": 2 }), json!("10Gi")),
+        (json!({}), &requesting, json!("10Gi")),
         (json!({}), &earlier, Value::Null),
         (storage(json!({ "request": true, "size": "1.5Gi" })), &earlier, json!("1536Mi")),
         (storage(json!({ "request": false })), &requesting, Value::Null),
         (storage(json!({ "type": "Volume", "request": true })), &new, Value::Null),
-        (json!({ "resources": { "limits": { "cpu": "1" } } }), &new, json!("20Gi")),
+        (json!({ "resources": { "limits": { "cpu": "1" } } }), &new, json!("10Gi")),
         (own("requests"), &new, json!("1Gi")),
         // Kubernetes copies the limit, and would refuse a larger request.
         (own("limits"), &new, Value::Null),
