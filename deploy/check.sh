@@ -229,6 +229,10 @@ has_no_links() { # HELM_ARGUMENT...
     ! grep runbook_url "$work/rules"
 }
 
+check_mirror() { # HELM
+    HELM_CACHE_HOME=$work/helm HELM_CONFIG_HOME=$work/helm "$here/checks/mirror_values.py" "$1" "$chart"
+}
+
 # What a user deploys by kustomize is what lies there.
 kustomized() {
     local folder=$1 kubectl
@@ -300,6 +304,8 @@ check "network policy: helm test" connects team-a/shoal/test $member 9400
 check "network policy: the load test" connects team-a/shoal/load-test $member 8080
 check "network policy: its origin" connects $member team-a/shoal/load-test-origin 9000
 check "network policy: the demo origin" connects $member team-a/shoal/demo-origin 9000
+check "mirror: Helm 4" check_mirror "$tools/helm"
+check "mirror: Helm 3" check_mirror "$("$here/../operator/tests/control-plane/tools.sh" helm3)/helm3"
 check "subchart" works_as_subchart
 check "monitoring: by itself" watched_by_itself
 wiki=https://wiki.example.com

@@ -237,6 +237,21 @@ async fn upgrades_with_helm_3(runner: &mut HelmRunner<'_>) {
     runner.helm = newer;
 }
 
+/// The API server accepts what the value `mirror` creates, from both versions of Helm.
+async fn installs_a_mirror(runner: &mut HelmRunner<'_>) {
+    let chart = chart();
+    for (helm, distribution) in [("helm3", "gke"), ("helm", "k3s")] {
+        runner.helm = tools().join(helm);
+        let mirror = json!({ "distribution": distribution, "registries": ["own.test", "..."] });
+        let values = json!({ "operator": { "enabled": false }, "mirror": mirror });
+        let notes = runner.helm(&["install", "images", &chart], &values).await.unwrap();
+        assert!(notes.contains("kubectl shoal mirror"), "{notes}");
+        let objects = ["cachecluster/images", "cachepool/mirror", "cachesite/mirror"];
+        kubectl(runner.plane, &[&["get", "--namespace", SPACE], &objects[..]].concat()).unwrap();
+        runner.helm(&["uninstall", "images"], &json!({})).await.unwrap();
+    }
+}
+
 /// The load test's job is left alone by upgrades that would change it, and does not run again by itself.
 async fn load_test_runs_once(runner: &mut HelmRunner<'_>) {
     let chart = chart();
@@ -362,6 +377,7 @@ async fn chart_installs_upgrades_and_uninstalls() {
 
     keeps_what_changed_at_run_time(&mut runner).await;
     upgrades_with_helm_3(&mut runner).await;
+    installs_a_mirror(&mut runner).await;
     load_test_runs_once(&mut runner).await;
 
     let lists: Api<ConfigMap> = Api::namespaced(client.clone(), SPACE);

@@ -29,6 +29,7 @@ pub(crate) async fn commands_work(plane: &ControlPlane, fixture: &OperatorFixtur
     let status = shoal(plane, fixture.space, &["status"]).unwrap();
     assert!(status.contains("cachecluster.shoal.dev/demo"), "{status}");
     assert!(shoal(plane, fixture.space, &["stauts"]).unwrap_err().contains("there is no command"));
+    assert!(shoal(plane, fixture.space, &["mirror"]).unwrap_err().contains("no pool of this"));
 
     let purged = locked(&fixture.tier).purged.len();
     let url = "http://docs.example.com/a";

@@ -1,3 +1,4 @@
+{{- include "shoal.mirror" . -}}
 {{- if .Values.cluster.enabled }}
 {{- $cluster := include "shoal.cluster" . }}
 {{- $image := .Values.cluster.spec.image }}

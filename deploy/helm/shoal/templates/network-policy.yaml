@@ -1,3 +1,4 @@
+{{- include "shoal.mirror" . -}}
 {{- if .Values.networkPolicy.enabled }}
 {{- $policy := .Values.networkPolicy }}
 {{- if .Values.cluster.enabled }}

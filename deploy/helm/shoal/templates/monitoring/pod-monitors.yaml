@@ -1,3 +1,4 @@
+{{- include "shoal.mirror" . -}}
 {{- if include "shoal.podMonitors" . }}
 {{- $monitor := .Values.monitoring.podMonitor }}
 {{- if .Values.operator.enabled }}

@@ -1,3 +1,4 @@
+{{- include "shoal.mirror" . -}}
 {{- if .Values.cluster.enabled }}
 {{- $https := include "shoal.adminHttps" . }}
 {{- $test := .Values.test | default dict }}

@@ -1,0 +1,2 @@
+# refused: distribution
+mirror: {distribution: k8s}

@@ -1,0 +1,2 @@
+# refused: set mirror.distribution
+mirror: {registries: [docker.io]}

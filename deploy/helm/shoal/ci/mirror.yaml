@@ -1,0 +1,2 @@
+# An image mirror from one value.
+mirror: {distribution: gke}
