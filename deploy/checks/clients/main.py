@@ -11,8 +11,10 @@ import azurite
 import buckets
 import builds
 import containerd_ranges
+import examples
 import hub
 import images
+import machines
 import ollama
 import outages
 import packages
@@ -33,10 +35,10 @@ COLD_SHARE_MAX = 1.2
 PREFETCHED_BYTES_MAX = 4_096
 # Rows for CI, which take a minute together.
 QUICK = ("tokens", "mirror", "redirects-containerd", "hub-private", "go", "apt", "image-rights",
-         "mirror-prefetch", "tokens-prefetch", "hub-prefetch", "pin-image")
+         "mirror-prefetch", "tokens-prefetch", "hub-prefetch", "pin-image", *examples.ROWS, *machines.ROWS)
 ROWS = {**images.ROWS, **registries.ROWS, **buckets.ROWS, **hub.ROWS, **packages.ROWS,
         **repositories.ROWS, **ollama.ROWS, **azurite.ROWS, **stargz.ROWS, **containerd_ranges.ROWS,
-        **access.ROWS, **pins.ROWS, **outages.ROWS, **web.ROWS,
+        **access.ROWS, **pins.ROWS, **outages.ROWS, **examples.ROWS, **machines.ROWS, **web.ROWS,
         **builds.ROWS, **builds.OUTAGE_ROWS, **builds.PIN_ROWS}
 
 
@@ -111,6 +113,8 @@ def judge(name, folder):
     try:
         if name in web.ROWS:
             result["observed"] = web.run_isolated(name, bench.folder)
+        elif name in machines.ROWS:
+            result["observed"] = prepare(bench)
         elif name in pins.ROWS or name in builds.PIN_ROWS:
             pins.measure(prepare, bench, result)
         elif name in outages.ROWS or name in builds.OUTAGE_ROWS:

@@ -8,6 +8,8 @@ spec:
   clusterRef: {name: shoal}
   hosts: [models.example.com]
   origin: https://models.store.example.com
+  # Stores send no lifetime unless an object's metadata has one.
+  ttl: {default_s: 3600}
   # A store may take its time for the first byte of a large object.
   first_byte_timeout_ms: 30000
 ---
