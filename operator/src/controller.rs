@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 use k8s_openapi::NamespaceResourceScope;
-use k8s_openapi::api::apps::v1::DaemonSet;
+use k8s_openapi::api::apps::v1::{DaemonSet, Deployment};
 use k8s_openapi::api::core::v1::Pod;
 use kube::core::DeserializeGuard;
 use kube::runtime::controller::{self as queue, Action, Config, Controller};
@@ -25,7 +25,7 @@ use crate::apply::Writable;
 use crate::clock::unix_s;
 use crate::context::{Context, Error, Result};
 use crate::crd::{CacheCluster, CacheMember, CachePin, CachePool, CacheSite};
-use crate::reconcile::{cluster, failures, listed, pin, pool, run, site};
+use crate::reconcile::{cluster, failures, findings, listed, pin, pool, run, site};
 use crate::resources::names;
 
 /// Changes within this time are handled together.
@@ -37,6 +37,8 @@ const CONCURRENCY: u16 = 4;
 const RECOVERED_WAIT: Duration = Duration::from_secs(1);
 /// A cluster counts as new up to this age, in seconds.
 const NEW_CLUSTER_AGE_S_MAX: i64 = 600;
+/// Deployments are not cached, but each page of their list is held in memory.
+const DEPLOYMENTS_PER_PAGE: u32 = 100;
 /// Wait before an object that cannot be parsed is read again.
 const UNREADABLE_WAIT: Duration = Duration::from_secs(300);
 
@@ -108,7 +110,22 @@ fn start_in(tasks: &Tasks, context: &Arc<Context>, namespace: Option<&String>) {
         let created_s = cluster.creation_timestamp().map_or(0, |at| at.0.as_second());
         let is_new = unix_s().saturating_sub(created_s) < NEW_CLUSTER_AGE_S_MAX;
         let own = (names::namespace(&cluster), cluster.name_any());
-        matching(&known, |site| is_new && listed::cluster_ref(site) == (own.0.clone(), &*own.1))
+        let Ok(cluster) = cluster.0 else { return Vec::new() };
+        // Sites depend on `trustedProxies`.
+        let observed = cluster.status.as_ref().and_then(|status| status.observed_generation);
+        let is_edited = observed != cluster.metadata.generation;
+        matching(&known, |site| {
+            listed::cluster_ref(site) == (own.0.clone(), &*own.1)
+                && (is_new || is_edited || findings::is_outdated(&cluster, site))
+        })
+    });
+    let known = sites.store();
+    let deployments = scope::<Deployment>(client, namespace);
+    let sites = sites.watches(deployments, all().page_size(DEPLOYMENTS_PER_PAGE), move |it| {
+        matching(&known, |site| {
+            site.metadata.namespace == it.metadata.namespace
+                && site.spec.deployment == it.metadata.name
+        })
     });
     drive(tasks, context, "CacheSite", sites, site::reconcile);
     drive(tasks, context, "CachePurge", controller(client, namespace), run::purge);

@@ -9,11 +9,13 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::common::{Image, Resources, number};
+use super::finding::ClusterFinding;
 use super::options::Options;
 use super::pin::PinImages;
 use super::pod::PodOptions;
 use super::sites::AllowedSites;
 use super::tls::{ClientTls, Tls};
+use super::token::ScopedToken;
 
 /// A Shoal cluster: its super-nodes, which keep the index, and what all members share. CachePools
 /// define the nodes that cache, and CacheSites the origins.
@@ -36,6 +38,8 @@ use super::tls::{ClientTls, Tls};
     ),
     printcolumn(name = "Ready", type_ = "string",
         json_path = ".status.conditions[?(@.type==\"Ready\")].status"),
+    printcolumn(name = "Healthy", type_ = "string",
+        json_path = ".status.conditions[?(@.type==\"Healthy\")].status"),
     printcolumn(name = "Quorum", type_ = "string", json_path = ".status.quorum"),
     printcolumn(name = "Version", type_ = "string", json_path = ".status.version"),
     printcolumn(name = "Leader", type_ = "string", json_path = ".status.leader", priority = 1),
@@ -74,10 +78,27 @@ pub struct CacheClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0))]
     pub token_revision: Option<i32>,
+    /// Further tokens for control calls. If they change, the members are restarted one by one.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 64))]
+    #[x_kube(validation = (
+        "self.all(a, a.name != 'operator' && self.exists_one(b, b.name == a.name))",
+        "each of the tokens needs a name of its own, other than operator"
+    ))]
+    pub tokens: Vec<ScopedToken>,
     /// HTTPS for clients, in addition to plain HTTP. If it is turned on or off, or names another
     /// secret, the nodes are restarted one by one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client_tls: Option<ClientTls>,
+    /// The address ranges of the ingress proxies and load balancers in front of the nodes, such as the
+    /// pods' range. They are the `forwarded.trust` of every CacheSite that does not set its own.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 64), inner(length(min = 2, max = 49)))]
+    #[x_kube(validation = (
+        "self.all(r, isCIDR(r) ? cidr(r) == cidr(r).masked() : isIP(r))",
+        "trustedProxies are addresses, or ranges such as 10.244.0.0/16 without bits beyond the range"
+    ))]
+    pub trusted_proxies: Vec<String>,
     /// How members are restarted for a new image or other options.
     #[serde(default)]
     pub upgrade: Upgrade,
@@ -354,7 +375,8 @@ pub struct ClusterStatus {
     pub cluster_id: Option<String>,
     /// Whether the tier was founded. This happens only once.
     pub founded: bool,
-    /// Voters that are up, and all voters: `3/3`.
+    /// Voters that are up, and all voters: `3/3`. The first is `?` while running super-nodes do not
+    /// report it.
     pub quorum: Option<String>,
     /// Super-nodes that can vote.
     pub voters: i32,
@@ -375,7 +397,11 @@ pub struct ClusterStatus {
     pub plan: Vec<PlannedStep>,
     /// What is needed to continue from one super-node, if most are lost.
     pub recovery: Option<RecoveryStatus>,
-    /// Ready, Available, Progressing, Degraded, QuorumAtRisk, Paused, RecoveryRequired, VolumesDiffer.
+    /// The warnings of `shoal status` and the operator, the most urgent first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub findings: Vec<ClusterFinding>,
+    /// Ready, Available, Progressing, Degraded, Healthy, QuorumAtRisk, Paused, RecoveryRequired,
+    /// Reporting, VolumesDiffer.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "super::common::conditions")]
     pub conditions: Vec<Condition>,

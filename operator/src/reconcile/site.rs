@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::listed::{self, HostClaim, ListedSite, SiteList};
-use super::{call_nodes, get_cluster, takeover};
+use super::{call_nodes, findings, get_cluster, publication, rollout, takeover};
 use crate::clock::unix_s;
 use crate::context::{Context, Error, KubeResultExt, Result};
 use crate::control::documents::{PutSiteResponse, StoredSite};
@@ -50,7 +50,7 @@ pub async fn reconcile(site: Arc<CacheSite>, context: Arc<Context>) -> Result<Ac
     };
     let before = site.status.clone().unwrap_or_default();
     let generation = site.metadata.generation;
-    let (mut status, ready, wait) = match outcome {
+    let (mut status, ready, mut wait) = match outcome {
         Ok(answer) => {
             let waiting = answer.waiting_for.len();
             let message = format!(
@@ -62,7 +62,7 @@ pub async fn reconcile(site: Arc<CacheSite>, context: Arc<Context>) -> Result<Ac
                 revision: answer.revision.parse().ok(),
                 applied_on: count(answer.applied_on),
                 waiting_for: answer.waiting_for,
-                conditions: Vec::new(),
+                ..before.clone()
             };
             if waiting == 0 && status.applied_on > 0 {
                 (status, condition_update("Ready", true, "Served", message), IDLE_WAIT)
@@ -76,7 +76,23 @@ pub async fn reconcile(site: Arc<CacheSite>, context: Arc<Context>) -> Result<Ac
             (status, condition_update("Ready", false, reason, remedy), BUSY_WAIT)
         }
     };
-    let all = vec![ready, check_origin_dns(site).await];
+    let mut all = vec![ready];
+    let (namespace, cluster) = listed::cluster_ref(site);
+    if let Some(cluster) = get_cluster(context, &namespace, cluster).await? {
+        let sites = SiteList::read(context, &cluster).await?;
+        let name = listed::name_in_cluster(site);
+        if let Some(served) = sites.list.get(&name).filter(|entry| !entry.hosts.is_empty()) {
+            all.push(publication::report(&sites, site, &served.hosts).await);
+            all.push(findings::judge_site(&cluster, site));
+            if let Some(name) = &site.spec.deployment {
+                let purged = &mut status.purged_rollout;
+                let (deployed, poll) = rollout::follow(context, &cluster, site, name, purged).await;
+                all.push(deployed);
+                wait = wait.min(poll.unwrap_or(wait));
+            }
+        }
+    }
+    all.push(check_origin_dns(site).await);
     status.conditions = status::conditions(&before.conditions, unix_s(), generation, all);
     context.write_status(site, &status).await.during("write a site's status")?;
     Ok(Action::requeue(wait))
@@ -120,7 +136,8 @@ async fn apply_site(context: &Context, site: &CacheSite) -> Result<Option<PutSit
         }
         HostClaim::Younger(others) => displace(&sites, site, &own, &others).await?,
     }
-    let answer = call(&sites, Method::PUT, name, document(site)).await?;
+    let answer =
+        call(&sites, Method::PUT, name, document(site, &cluster.spec.trusted_proxies)).await?;
     let hosts = match &site.spec.hosts {
         Some(_) => own.hosts,
         None => {
@@ -153,7 +170,7 @@ async fn displace(
 ) -> Result {
     let name = listed::name_in_cluster(site);
     // If nodes refuse the site for another reason, the others keep their hosts.
-    let mut trial = document(site);
+    let mut trial = document(site, &sites.cluster.spec.trusted_proxies);
     let taken = |host: &&String| others.iter().any(|it| sites.list[*it].hosts.contains(*host));
     let mut free: Vec<String> = own.hosts.iter().filter(|host| !taken(host)).cloned().collect();
     if free.is_empty() {
@@ -186,10 +203,16 @@ async fn call<T: DeserializeOwned>(
 }
 
 /// The site as members read it: PURE.
-fn document(site: &CacheSite) -> Value {
+pub(super) fn document(site: &CacheSite, trusted_proxies: &[String]) -> Value {
     let mut all = site.spec.site_keys();
     all.insert("name".to_owned(), listed::name_in_cluster(site).into());
-    Value::Object(all)
+    let mut all = Value::Object(all);
+    // An older CRD may have stored something else than a table, which nodes refuse.
+    let is_table = all["forwarded"].is_object() || all["forwarded"].is_null();
+    if !trusted_proxies.is_empty() && is_table && all["forwarded"]["trust"].is_null() {
+        all["forwarded"]["trust"] = json!(trusted_proxies);
+    }
+    all
 }
 
 /// Checks whether the host names of the site's origins resolve. The result is only informational,
@@ -304,7 +327,7 @@ mod tests {
             "spec": { "clusterRef": { "name": "demo" }, "preset": "s3" },
         }))
         .unwrap();
-        assert_eq!(document(&site), json!({ "name": "bucket", "preset": "s3" }));
+        assert_eq!(document(&site, &[]), json!({ "name": "bucket", "preset": "s3" }));
     }
 
     #[test]
@@ -325,7 +348,7 @@ mod tests {
         }))
         .unwrap();
         assert_eq!(
-            document(&site),
+            document(&site, &[]),
             json!({
                 "name": "docs", "hosts": ["docs.example.com"], "origin": "https://o.example.com",
                 "first_byte_timeout_ms": 500, "client_directives": "safe",
