@@ -197,7 +197,7 @@ fn the_static_preset_serves_a_bucket_as_a_web_site() {
     });
     for (pages, unknown) in [(json!({}), 403), (json!({ "fallback": "/index.html" }), 200)] {
         let site =
-            cluster.add_site_with(&bucket.url(), json!({ "preset": "static", "pages": pages }));
+            cluster.add_site_with(bucket.url(), json!({ "preset": "static", "pages": pages }));
         let get = |target| site.edge(0).get(target).unwrap();
         assert!(text(&get("/")).contains("get /index.html "));
         assert!(text(&get("/docs/")).contains("get /docs/index.html "));
