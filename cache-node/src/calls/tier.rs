@@ -1,5 +1,6 @@
 //! Gives control calls the same access to the tier on nodes and on super-nodes.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -26,6 +27,7 @@ pub(crate) enum TierAccess {
 pub(crate) struct TierCalls {
     pub(crate) access: TierAccess,
     pub(crate) history: Arc<HistoryWriter>,
+    pub(crate) site_owners_dir: Option<PathBuf>,
 }
 
 impl TierCalls {

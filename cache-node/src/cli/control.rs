@@ -1,7 +1,8 @@
 //! Flags and helpers for commands that call a running cluster: the admin address, the token, the
 //! timeout, and the wording of errors.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use clap::Args;
@@ -168,13 +169,20 @@ impl ControlArgs {
     }
 
     fn token(&self) -> Result<Option<HeaderValue>, CliError> {
+        /// A pipe can be read only once, and a command may make several calls.
+        static PIPED: OnceLock<Option<HeaderValue>> = OnceLock::new();
         let file = self.token_file.as_deref();
-        secrets::bearer(file, TOKEN_VARIABLE, secrets::variable).map_err(|error| {
+        let is_piped = file.is_some_and(|it| it == Path::new("-") || it.exists() && !it.is_file());
+        if let Some(token) = PIPED.get().filter(|_| is_piped) {
+            return Ok(token.clone());
+        }
+        let token = secrets::bearer(file, TOKEN_VARIABLE, secrets::variable).map_err(|error| {
             let source = if file.is_some() { "--token-file" } else { TOKEN_VARIABLE };
             let hint =
                 "expected the file with the token; `shoal up` prints the path of its token file";
             CliError::usage(format!("{source}: {error}; {hint}"))
-        })
+        })?;
+        Ok(if is_piped { PIPED.get_or_init(|| token).clone() } else { token })
     }
 }
 
@@ -249,6 +257,25 @@ mod tests {
         let polled =
             tokio::select! { polled = args.poll::<u8>("/") => polled, never = serve => never };
         assert_eq!(polled.unwrap(), 7);
+    }
+
+    #[test]
+    fn a_token_from_a_pipe_serves_every_call() {
+        use std::io::Write;
+        use std::os::fd::AsRawFd;
+
+        let (reader, mut writer) = std::io::pipe().unwrap();
+        writer.write_all(b"secret").unwrap();
+        drop(writer);
+        let args = ControlArgs {
+            target: AdminArgs::default(),
+            token_file: Some(format!("/dev/fd/{}", reader.as_raw_fd()).into()),
+            timeout: Duration::from_secs(1),
+            json: false,
+        };
+        for _ in 0..2 {
+            assert_eq!(args.token().unwrap().unwrap(), "Bearer secret");
+        }
     }
 
     #[test]

@@ -352,6 +352,7 @@ impl SettingsReader<'_> {
                 ServedTls::load_for(cert, key, &[HTTP1])
             }),
             trust: trusted.map(Trust::CaFile).unwrap_or_default(),
+            site_owners_dir: self.path("admin.site_owners_dir"),
         }
     }
 

@@ -150,6 +150,8 @@ keys! {
     "admin.tls.key", "admin-tls-key", "SHOAL_ADMIN_TLS_KEY", "FILE", "";
     /// CA of other members' admin listeners, PEM [default: cluster.tls.ca's]
     "admin.tls.ca", "admin-tls-ca", "SHOAL_ADMIN_TLS_CA", "FILE", "";
+    /// Folder with a JSON file per site that another program manages; changes by hand name its `owner`
+    "admin.site_owners_dir", "site-owners-dir", "SHOAL_SITE_OWNERS_DIR", "DIR", "";
     /// Maximum bytes on disk, for bodies and metadata, at least 16MiB; by default derived from the
     /// free disk space
     "store.budget", "store-budget", "SHOAL_STORE_BUDGET", "SIZE", "";

@@ -153,6 +153,8 @@ pub struct AdminConfig {
     pub tls: Option<Arc<ServedTls>>,
     /// Which certificates to trust when querying other members' listeners.
     pub trust: Trust,
+    /// The folder that names the owners of sites that another program manages.
+    pub site_owners_dir: Option<PathBuf>,
 }
 
 /// The settings of a caching node.

@@ -267,7 +267,8 @@ impl CacheNode {
             directory: Some(self.directory.clone()),
         };
         let access = TierAccess::Node(self.directory.clone());
-        let tier = TierCalls { access, history: running.history.clone() };
+        let site_owners_dir = running.config.admin.site_owners_dir.clone();
+        let tier = TierCalls { access, history: running.history.clone(), site_owners_dir };
         groups.session.spawn_until_stopped("history", tier.clone().deliver_history());
         let pins = PinCalls { keeper: self.pins.clone(), content: content.clone() };
         groups.session.spawn_until_stopped("pins-sites", pins.clone().keep_checking_sites());

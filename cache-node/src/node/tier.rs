@@ -159,7 +159,8 @@ fn enable_admin(running: &RunningMember, node: &Arc<SuperNode>, tasks: &Tasks) {
     let trust = admin.trust.clone();
     let members =
         MemberCalls { cluster_id, node: node_watch, view, history: history.clone(), trust };
-    let tier = TierCalls { access: TierAccess::SuperNode(node.clone()), history };
+    let site_owners_dir = admin.site_owners_dir.clone();
+    let tier = TierCalls { access: TierAccess::SuperNode(node.clone()), history, site_owners_dir };
     tasks.spawn_until_stopped("history", tier.clone().deliver_history());
     let control = routes::build_router(&may_stop, None, Some(&members), &tier);
     running.set_control(routes::with_relay(control, &relay, &tier));

@@ -16,6 +16,7 @@ use shoal_proto::wire::v1::{self, SiteSource};
 
 use super::lost::is_provisional;
 use super::moves::has_moved;
+use super::owners::add_owners;
 use super::preview::{SitePreview, SitePreviews};
 use super::read_hosts;
 use crate::admin::tokens::Target;
@@ -115,7 +116,9 @@ impl TierCalls {
             revision = reply.revision,
             "site deleted"
         );
-        Ok(applied_response(reply))
+        let mut answer = applied_response(reply);
+        add_owners(&mut answer, self.site_owners_dir.as_deref(), &[name]).await;
+        Ok(answer)
     }
 
     /// Writes sites in one change. Returns the response, and the result for each site.
@@ -145,7 +148,10 @@ impl TierCalls {
             json!({ "name": name, "revision": revision.to_string(), "created": created })
         });
         let written = written.collect();
-        Ok((applied_response(reply), written))
+        let mut answer = applied_response(reply);
+        let names: Vec<_> = wanted.iter().map(|site| site.config.name.as_str()).collect();
+        add_owners(&mut answer, self.site_owners_dir.as_deref(), &names).await;
+        Ok((answer, written))
     }
 
     /// Proposes the sites to put and to drop that `plan` derives from the current table; retries if

@@ -10,6 +10,7 @@
 //! | `moves` | PURE: the changes that give a site other cache keys |
 //! | `disk` | the file with the last known table |
 //! | `calls` | the control calls |
+//! | `owners` | the sites that another program manages |
 //! | `preview` | PURE: what a change would do |
 //!
 //! Invariants: a request sees one table and never a mixture, and keeps its site while it runs. If
@@ -20,6 +21,7 @@ mod calls;
 mod disk;
 mod lost;
 mod moves;
+mod owners;
 pub(crate) mod preview;
 mod served;
 #[cfg(test)]

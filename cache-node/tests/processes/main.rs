@@ -99,6 +99,7 @@ mod sharing;
 mod signed_ranges;
 mod silent_super_node;
 mod site_findings;
+mod site_owners;
 mod sitemaps;
 mod sites;
 #[path = "../../../ci/skip.rs"]

@@ -99,7 +99,10 @@ fn a_site_that_loops_is_a_finding_and_has_no_offload() {
     ] {
         let site = cluster.add_site_with(origin.url(), keys.clone());
         visit(&site, "GET", targets, header);
-        let total = check_finding(&cluster, &site, ["site_loops", cause, words])["total"].take();
+        let mut reported = check_finding(&cluster, &site, ["site_loops", cause, words]);
+        let proxies = if header == SECURE { json!(["proxy 127.0.0.1"]) } else { json!([]) };
+        assert_eq!(reported["findings"][0]["names"], proxies, "{cause}");
+        let total = reported["total"].take();
         // A loop that only a repetition reveals begins with an ordinary redirect.
         let percent_max = if header == SECURE || cause == "self_redirect" { 0.0 } else { 20.0 };
         assert!(total["request_offload_percent"].as_f64().unwrap() <= percent_max, "{total}");
@@ -195,6 +198,10 @@ fn a_finding_is_shown_everywhere_and_ends_with_its_cause() {
     let text = run(&mut shoal(&["status", "--admin", cluster.admin_url("node-1")])).output;
     let line = text.lines().find(|line| line.starts_with(&message)).unwrap();
     assert!(line.contains("60 of 60 responses") && line.contains("forwarded.trust"), "{line}");
+    for (codes, is_failure) in [("no_quorum,site_loops", true), ("no_quorum", false)] {
+        let arguments = ["status", "--admin", cluster.admin_url("node-1"), "--fail-on", codes];
+        assert_eq!(run(&mut shoal(&arguments)).code, Some(i32::from(is_failure)), "{codes}");
+    }
     let series = until("the finding is exported", DEADLINE, || find_series(&cluster, &site));
     for label in ["code=\"site_loops\"", "level=\"critical\"", "untrusted_proxy", "forwarded.trust"]
     {

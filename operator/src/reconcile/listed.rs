@@ -32,6 +32,9 @@ pub(super) struct ListedSite {
     pub(super) created_s: i64,
     /// The hosts that it serves; none before nodes accepted it.
     pub(super) hosts: BTreeSet<String>,
+    /// What members name when the site is changed by hand. Their pods mount the list.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) owner: Option<String>,
 }
 
 /// Sites by their names in the cluster.
@@ -65,6 +68,8 @@ fn name_from(namespace: &str, name: &str, cluster_namespace: &str) -> String {
 impl ListedSite {
     pub(super) fn new(site: &CacheSite, hosts: impl IntoIterator<Item = String>) -> Self {
         let own = names::namespace(site);
+        let owner =
+            format!("the Kubernetes operator, as the CacheSite {} in {own}", site.name_any());
         let (namespace, name) =
             if cluster_ref(site).0 == own { Default::default() } else { (own, site.name_any()) };
         Self {
@@ -72,6 +77,7 @@ impl ListedSite {
             name,
             created_s: site.creation_timestamp().map_or(0, |at| at.0.as_second()),
             hosts: hosts.into_iter().map(|host| host.to_ascii_lowercase()).collect(),
+            owner: Some(owner),
         }
     }
 

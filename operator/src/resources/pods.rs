@@ -34,6 +34,8 @@ const ZONE: &str = "SHOAL_ZONE";
 const ZONE_LABEL: &str = "metadata.labels['topology.kubernetes.io/zone']";
 /// The folder with the zone of a DaemonSet's pod.
 const ZONE_DIR: &str = "/etc/shoal/zone";
+/// The folder with the list of the sites that have a CacheSite.
+const SITE_OWNERS_DIR: &str = "/etc/shoal/site-owners";
 /// The user and group of members.
 const USER: i64 = 65_532;
 /// A node that is told to stop still serves for this long and asks clients to reconnect. By then,
@@ -193,6 +195,11 @@ impl PodParts {
         // Without the operator's token: the configuration has its hash.
         let shared = secret_keys(&names::shared_secret(&cluster_name), &[SECRET_KEY]);
         parts.mount("shared", shared, SHARED_DIR, true);
+        // The list exists once the cluster has had a CacheSite.
+        let sites =
+            json!({ "configMap": { "name": names::sites(&cluster_name), "optional": true } });
+        parts.mount("site-owners", sites, SITE_OWNERS_DIR, true);
+        parts.set("SHOAL_SITE_OWNERS_DIR", SITE_OWNERS_DIR);
         if cluster.spec.tls.admin_https {
             parts.set("SHOAL_ADMIN_TLS_CERT", &format!("{TLS_DIR}/tls.crt"));
             parts.set("SHOAL_ADMIN_TLS_KEY", &format!("{TLS_DIR}/tls.key"));

@@ -29,6 +29,7 @@ async fn a_web_site_works_behind_the_ingress() {
     sites_trust_the_proxies_of_their_cluster(&fixture).await;
     findings_are_conditions(&plane, &fixture).await;
     explain_runs_get_in_a_node(&plane, &fixture);
+    members_can_read_who_owns_a_site(&plane, &fixture);
     let restart = || Operator::start(&plane, SPACE, &operator_env);
     let operator =
         rollouts::sites_are_purged_after_rollouts(&plane, &fixture, operator, restart).await;
@@ -153,4 +154,26 @@ async fn scoped_tokens_reach_the_members(plane: &ControlPlane, fixture: &Operato
     let config: Value = toml::from_str(map["data"]["shoal.toml"].as_str().unwrap()).unwrap();
     assert_eq!(config["admin"]["tokens"][0]["name"], "operator");
     assert_eq!(config["admin"]["tokens"][1], token);
+}
+
+/// Follows the members' variable to the file that a kubelet would write for a site.
+fn members_can_read_who_owns_a_site(plane: &ControlPlane, fixture: &OperatorFixture) {
+    let get = |what: &str| -> Value {
+        fixture.kubectl(plane, &format!("get {what} -o json")).unwrap().parse().unwrap()
+    };
+    let find = |list: &Value, key: &str, value: &Value| {
+        list.as_array().unwrap().iter().find(|it| it[key] == *value).unwrap().clone()
+    };
+    for pod in get("pods -l shoal.dev/cluster=demo")["items"].as_array().unwrap() {
+        let container = &pod["spec"]["containers"][0];
+        let variable = find(&container["env"], "name", &json!("SHOAL_SITE_OWNERS_DIR"));
+        let mount = find(&container["volumeMounts"], "mountPath", &variable["value"]);
+        let volume = find(&pod["spec"]["volumes"], "name", &mount["name"]);
+        let map = get(&format!("configmap {}", volume["configMap"]["name"].as_str().unwrap()));
+        let entry: Value = map["data"]["shop"].as_str().unwrap().parse().unwrap();
+        assert!(
+            entry["owner"].as_str().unwrap().ends_with("CacheSite shop in web-sites"),
+            "{entry}"
+        );
+    }
 }

@@ -9,6 +9,8 @@ mod text;
 mod upgrade;
 mod warnings;
 
+use std::collections::BTreeMap;
+
 use clap::{Args, Subcommand, ValueEnum};
 use http::Method;
 use schemars::JsonSchema;
@@ -138,6 +140,8 @@ struct SiteChangeResponse {
     sites: Vec<WrittenSite>,
     applied_on: u64,
     waiting_for: Vec<String>,
+    #[serde(default)]
+    owners: BTreeMap<String, String>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -328,7 +332,12 @@ async fn apply(
     let path = if name.is_empty() { PATH.to_owned() } else { format!("{PATH}/{name}") };
     let query = expect.map_or_else(String::new, |expect| format!("?expect={expect}"));
     let answer = control.call(method, &(path + &query), body).await?;
-    let SiteChangeResponse { one, sites, applied_on, waiting_for } = answer;
+    let SiteChangeResponse { one, sites, applied_on, waiting_for, owners } = answer;
+    for (site, owner) in owners {
+        print_note(&format!(
+            "warning: site {site:?} is owned by {owner}, so this change will be undone; make it there"
+        ));
+    }
     let sites = if sites.is_empty() { vec![one] } else { sites };
     let sites = sites.into_iter().map(|written| ChangedSite {
         name: written.name.unwrap_or_else(|| name.to_owned()),

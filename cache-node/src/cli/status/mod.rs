@@ -29,6 +29,9 @@ pub(super) struct StatusArgs {
     #[arg(long, value_name = "DURATION", num_args = 0..=1, default_missing_value = "2s",
           value_parser = control::parse_timeout)]
     watch: Option<Duration>,
+    /// Without --watch, fail if there is a finding with one of these codes, such as site_loops
+    #[arg(long, env = "SHOAL_STATUS_FAIL_ON", value_name = "CODE,CODE", value_delimiter = ',')]
+    fail_on: Vec<String>,
     /// How long to wait for each member
     #[arg(long, default_value = "2s", value_name = "DURATION", value_parser = control::parse_timeout)]
     timeout: Duration,
@@ -39,8 +42,13 @@ pub(super) fn run(args: &StatusArgs) -> Result<(), CliError> {
     let (address, trust) = args.target.listener()?;
     run_on_current_thread(async {
         let report = fetch_report((&address, &trust), args.timeout).await;
-        let first = args.render(&report.map_err(|why| unreachable_error(&address, &why))?)?;
-        let Some(every) = args.watch else { return print(&first) };
+        let report = report.map_err(|why| unreachable_error(&address, &why))?;
+        let first = args.render(&report)?;
+        let Some(every) = args.watch else {
+            print(&first)?;
+            let found = args.fail_on.iter().find_map(|code| report.health.find(code));
+            return found.map_or(Ok(()), |finding| Err(CliError::run(finding.to_string())));
+        };
         let in_place = !args.json && io::stdout().is_terminal();
         let mut has_reader =
             try_print(&format!("{}{first}", if in_place { "\x1b[H\x1b[2J" } else { "" }))?;

@@ -134,6 +134,16 @@ pub(crate) fn mark_loop(
         Some(SelfRedirect::SameUrl | SelfRedirect::Downgrade) => if_returned(causes::SELF_REDIRECT),
         None => if_returned(causes::REDIRECT_CYCLE),
     };
+    // The sender states TLS and was not believed, so it is the proxy that the site should trust.
+    if let Some(cause) = reply.cause
+        && let Some(proxy) = request.client_address
+        && matches!(kind, Some(SelfRedirect::OwnLoop | SelfRedirect::SchemeLoop))
+        && !request.secure
+    {
+        let names = [format!("proxy {proxy}")];
+        let site = request.site.label();
+        edge.metrics.count_for_site(site, |it| it.causes.names.count(cause.name, &names));
+    }
 }
 
 /// Counts the cause of a response, if it has one. Returns the source under which metrics count the

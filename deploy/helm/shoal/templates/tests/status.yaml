@@ -83,6 +83,9 @@ spec:
         - --admin-ca=/etc/shoal/ca/ca.crt
         {{- end }}
         - --timeout=10s
+      # Visitors of the last minute have looped. Older images ignore the variable.
+      env:
+        - {name: SHOAL_STATUS_FAIL_ON, value: site_loops}
       {{- if $https }}
       volumeMounts:
         - name: ca
