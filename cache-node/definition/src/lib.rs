@@ -7,6 +7,7 @@ pub mod assignment;
 pub mod definition;
 pub mod fault;
 pub mod preset_differences;
+mod preset_lists;
 pub mod presets;
 pub mod toml_keys;
 pub mod wording;

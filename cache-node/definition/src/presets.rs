@@ -10,6 +10,7 @@ use toml::Spanned;
 use toml::de::{DeArray, DeTable, DeValue};
 
 use super::fault::SiteFault;
+use super::preset_lists;
 use super::toml_keys::ListTable;
 
 /// The span of entries that are not in the file: after all real ones.
@@ -39,6 +40,7 @@ pub fn fill(keys: &mut Map<String, Value>) -> Result<(), SiteFault> {
             _ => {}
         }
     }
+    preset_lists::expand(keys, &read_keys(preset));
     let text = |key: &str| keys.get(key).and_then(Value::as_str).unwrap_or_default();
     let hosts = default_hosts(text("name"), text("origin"));
     keys.entry("hosts").or_insert_with(|| hosts.into());
@@ -87,6 +89,7 @@ pub fn fill_table(table: &mut ListTable<'_>) -> Result<(), (usize, SiteFault)> {
             _ => {}
         }
     }
+    preset_lists::expand_table(entries, &read_keys(preset));
     if !entries.contains_key("hosts") {
         let hosts = default_hosts(&text(entries, "name"), &text(entries, "origin"));
         let host = |host| Spanned::new(SYNTHETIC_SPAN, DeValue::String(Cow::Owned(host)));

@@ -1,0 +1,96 @@
+//! PURE. Lets a site add to a list of its preset: the entry `...` stands for the preset's entries.
+//!
+//! Decided: the entry is replaced when the site is written, like the rest of a preset. Stored sites
+//! therefore have complete lists, which members of every release can read.
+
+use std::borrow::Cow;
+
+use serde_json::{Map, Value};
+use toml::Spanned;
+use toml::de::{DeTable, DeValue};
+
+/// No host or registry can have this name.
+const PRESET_ENTRIES: &str = "...";
+/// The keys whose lists may contain [`PRESET_ENTRIES`].
+const KEYS: [&str; 3] = ["follow", "links", "registries"];
+
+/// Replaces `...` in the lists of `site` with the entries of `preset`.
+pub(super) fn expand(site: &mut Map<String, Value>, preset: &Map<String, Value>) {
+    for key in KEYS {
+        let Some(Value::Array(own)) = site.get_mut(key) else { continue };
+        if own.iter().any(|entry| entry == PRESET_ENTRIES) {
+            own.retain(|entry| entry != PRESET_ENTRIES);
+            let names: Vec<_> = own.iter().filter_map(Value::as_str).collect();
+            let missing = list_missing(preset, key, &names);
+            own.extend(missing.into_iter().map(Value::from));
+        }
+    }
+}
+
+/// Like [`expand`], for a table of a file. The added entries get the position of `...`.
+pub(super) fn expand_table(site: &mut DeTable<'_>, preset: &Map<String, Value>) {
+    let is_mark = |entry: &&Spanned<DeValue<'_>>| entry.get_ref().as_str() == Some(PRESET_ENTRIES);
+    for key in KEYS {
+        let Some(DeValue::Array(own)) = site.get_mut(key).map(Spanned::get_mut) else { continue };
+        let Some(span) = own.iter().find(is_mark).map(Spanned::span) else { continue };
+        let names: Vec<_> = own.iter().filter_map(|entry| entry.get_ref().as_str()).collect();
+        let added = list_missing(preset, key, &names).into_iter();
+        let added = added.map(|name| Spanned::new(span.clone(), DeValue::String(Cow::Owned(name))));
+        *own = own.iter().filter(|entry| !is_mark(entry)).cloned().chain(added).collect();
+    }
+}
+
+/// The preset's entries that the site does not name itself. `NAME=URL` replaces the preset's `NAME`.
+fn list_missing(preset: &Map<String, Value>, key: &str, own: &[&str]) -> Vec<String> {
+    let read_name = |entry: &str| entry.split('=').next().unwrap_or(entry).to_ascii_lowercase();
+    let usual = preset.get(key).and_then(Value::as_array).into_iter().flatten();
+    let is_missing = |entry: &&str| own.iter().all(|it| read_name(it) != read_name(entry));
+    usual.filter_map(Value::as_str).filter(is_missing).map(str::to_owned).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde::Deserialize;
+    use serde_json::json;
+    use shoal_http::site::SiteConfig;
+    use toml::de::ValueDeserializer;
+
+    use super::*;
+    use crate::{definition, presets};
+
+    /// Reads the keys as a call's JSON and as a file's table, which must agree.
+    fn read(keys: &str) -> SiteConfig {
+        let text = format!("name = 'a'\n{keys}");
+        let site = definition::read("a", &toml::from_str(&text).unwrap()).unwrap();
+        let root = DeTable::parse(&text).unwrap();
+        let mut table = Spanned::new(root.span(), DeValue::Table(root.into_inner()));
+        presets::fill_table(&mut table).unwrap();
+        assert_eq!(SiteConfig::deserialize(ValueDeserializer::from(table)).unwrap(), site);
+        site
+    }
+
+    #[test]
+    fn own_entries_come_before_those_of_the_preset() {
+        let usual = read("preset = 'registry'");
+        let site = read("preset = 'registry'\nfollow = ['...', 'a.test']\nregistries = ['...']");
+        assert_eq!(site.follow, [vec!["a.test".to_owned()], usual.follow].concat());
+        assert_eq!(site.registries, usual.registries);
+        assert_eq!(read("preset = 'registry'\nfollow = ['a.test']").follow, ["a.test"]);
+        assert_eq!(read("preset = 'registry'\nlinks = ['a.test', '...']").links, ["a.test"]);
+    }
+
+    #[test]
+    fn an_own_entry_replaces_the_presets_entry_of_the_same_name() {
+        let site = read("preset = 'registry'\nregistries = ['GHCR.io=http://a.test', '...']");
+        assert_eq!(site.registries.len(), read("preset = 'registry'").registries.len());
+        assert_eq!(site.registries[0], "GHCR.io=http://a.test");
+    }
+
+    #[test]
+    fn a_site_without_a_preset_is_refused() {
+        for key in KEYS {
+            let site = json!({ "hosts": ["a"], "origin": "http://a.test", key: ["..."] });
+            assert_eq!(definition::read("a", &site).unwrap_err()[0].field, key);
+        }
+    }
+}
