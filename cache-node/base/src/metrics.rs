@@ -282,6 +282,14 @@ impl OriginMetrics {
         }
     }
 
+    /// Counts a response that contributes to a finding about the site, with the names behind its cause.
+    pub fn count_cause(&self, cause: &'static str, names: &[String]) {
+        if let Some(site) = &self.site {
+            site.causes.count(cause);
+            site.causes.names.count(cause, names);
+        }
+    }
+
     /// Counts received body bytes.
     pub fn count_received_bytes(&self, bytes: u64) {
         self.count(&self.bytes, bytes, |site| &site.origin_bytes);

@@ -29,7 +29,7 @@ impl NodeFinding {
     }
 }
 
-/// A problem of a site. Its `code` is `site`, `site_loops`, `site_rejects` or `site_saves_nothing`.
+/// A problem of a site. Its `code` is `site`, `site_loops`, `site_rejects`, `site_saves_nothing` or `site_bypassed`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct SiteFinding {
     /// The finding as in the cluster's `health`.
@@ -102,6 +102,9 @@ fn describe_symptom(
         }
         SiteProblem::NoSavings => {
             (false, format!("site {site:?} saves almost nothing: {share} could not be reused"))
+        }
+        SiteProblem::Bypass => {
+            (false, format!("site {site:?} is bypassed: clients have downloaded layers elsewhere"))
         }
     };
     (if is_critical { HealthLevel::Critical } else { HealthLevel::Warning }, text)

@@ -2,7 +2,8 @@
 //! the cluster's status all show this verdict.
 //!
 //! A problem begins when enough of the last minute's responses have one of its causes. It ends when
-//! they are clearly fewer, or as soon as the newest responses have none.
+//! they are clearly fewer, or as soon as the newest responses have none. A bypass lasts until the
+//! window drops it, because other responses prove nothing about layers.
 //!
 //! Decided: only counted causes make a finding, never a low offload alone, which a cold cache has too.
 
@@ -39,7 +40,7 @@ impl SiteStep {
         self.causes.responses.get(cause.name).copied().unwrap_or_default()
     }
 
-    fn count_problem(&self, problem: SiteProblem) -> u64 {
+    pub(super) fn count_problem(&self, problem: SiteProblem) -> u64 {
         match problem {
             // Earlier releases report this count, but no causes.
             SiteProblem::Errors => self.traffic.server_errors,
@@ -63,6 +64,8 @@ fn choose_threshold(cause: &SiteCause) -> (u64, u64) {
         // Scanners cause many 404s. A monitor that polls every 2 s makes 30 requests.
         SiteProblem::Rejections => (40, 99),
         SiteProblem::NoSavings => (40, 50),
+        // One layer can be most of a pull's bytes.
+        SiteProblem::Bypass => (1, 0),
     }
 }
 
@@ -76,15 +79,16 @@ pub(super) fn judge_steps(
     let judge = |problem: SiteProblem| {
         let responses = steps.iter().map(|step| step.count_problem(problem)).sum();
         let is_failing = problem == SiteProblem::Errors && origin == OriginCondition::Failing;
+        let is_lasting = problem == SiteProblem::Bypass;
         if responses == 0 && !is_failing {
-            return None;
+            return earlier.iter().find(|it| is_lasting && it.has_problem(problem)).cloned();
         }
         let unknown = if is_failing { causes::ORIGIN_FAILING } else { causes::NODE_ERROR };
         let cause = find_main_cause(steps, problem).unwrap_or(unknown);
         let was_found = earlier.iter().any(|it| it.has_problem(problem));
         let is_found = is_frequent(cause, responses, minute.requests, was_found)
             && !(problem == SiteProblem::NoSavings && saves_something(minute, was_found))
-            && !has_ended(steps, problem, minute.requests / responses.max(1));
+            && (is_lasting || !has_ended(steps, problem, minute.requests / responses.max(1)));
         (is_found || is_failing).then(|| NodeFinding {
             cause: cause.name.to_owned(),
             names: list_main_names(steps, cause),

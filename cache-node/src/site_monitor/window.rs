@@ -18,6 +18,8 @@ use crate::metrics::CauseCounts;
 pub(super) const STEP: Duration = Duration::from_secs(2);
 /// Number of samples: one minute. Lasting errors are logged again after as many steps.
 const SAMPLES_MAX: usize = 30;
+/// A bypass is reported for this many steps: ten minutes. Pulls are too rare for the last minute.
+const BYPASS_STEPS: usize = 300;
 /// An origin's state is derived from the shortest period with this many steps and results.
 const JUDGED_STEPS_MIN: usize = 3;
 const JUDGED_RESULTS_MIN: u64 = 20;
@@ -50,6 +52,8 @@ pub(super) struct SiteWindow {
     is_failing: bool,
     /// Steps until lasting errors are logged again.
     quiet_steps: usize,
+    /// Steps until the latest bypass is no longer reported.
+    bypass_steps: usize,
 }
 
 impl Default for SiteWindow {
@@ -62,6 +66,7 @@ impl Default for SiteWindow {
             findings: Vec::new(),
             is_failing: false,
             quiet_steps: 0,
+            bypass_steps: 0,
         }
     }
 }
@@ -115,8 +120,10 @@ impl SiteWindow {
         if self.samples.back().is_some_and(|last| total.requests < last.requests) {
             *self = Self::default();
         }
-        let figures = self.build_figures(total, causes.clone());
-        self.steps.push_front(self.build_step(total, causes));
+        let step = self.build_step(total, causes.clone());
+        self.expire_bypass(&step);
+        let figures = self.build_figures(total, causes);
+        self.steps.push_front(step);
         self.steps.truncate(SAMPLES_MAX - 1);
         if self.samples.len() >= SAMPLES_MAX {
             self.samples.pop_front();
@@ -134,6 +141,16 @@ impl SiteWindow {
             });
         }
         events
+    }
+
+    fn expire_bypass(&mut self, newest: &SiteStep) {
+        self.bypass_steps = match newest.count_problem(SiteProblem::Bypass) {
+            0 => self.bypass_steps.saturating_sub(1),
+            _ => BYPASS_STEPS,
+        };
+        if self.bypass_steps == 0 {
+            self.verdict.retain(|it| !it.has_problem(SiteProblem::Bypass));
+        }
     }
 
     fn report_errors(&mut self, origin_state: OriginCondition) -> Option<SiteHealthEvent> {
@@ -203,6 +220,23 @@ mod tests {
         }
         let events = window.record("shop", total, CauseCounts::default());
         assert_eq!(events, [SiteHealthEvent::Ended("site_loops")]);
+    }
+
+    #[test]
+    fn one_bypass_is_reported_with_its_host_for_ten_minutes() {
+        let mut window = SiteWindow::default();
+        let total =
+            |step: usize| TrafficCounts { requests: 100 * step as u64, ..TrafficCounts::default() };
+        let names = [("unfollowed_redirect".to_owned(), [("host a.test".to_owned(), 1)].into())];
+        let bypass =
+            CauseCounts { responses: [("unfollowed_redirect", 1)].into(), names: names.into() };
+        assert_eq!(window.record("images", total(1), bypass).len(), 1);
+        for step in 2..=BYPASS_STEPS {
+            assert_eq!(window.record("images", total(step), CauseCounts::default()), []);
+            assert_eq!(window.findings[0].names, ["host a.test"]);
+        }
+        let events = window.record("images", total(BYPASS_STEPS + 1), CauseCounts::default());
+        assert_eq!(events, [SiteHealthEvent::Ended("site_bypassed")]);
     }
 
     #[test]

@@ -301,6 +301,11 @@ fn errors_are_json_and_bypasses_are_reported(bench: &MirrorFixture<'_>) {
         log.contains("add \"store.test\" to the site's `follow`").then_some(log)
     });
     assert!(log.matches("bypass the cache").count() == 1 && !log.contains("Sesame"), "{log}");
+    let health = until("the finding", DEADLINE, || {
+        let health = bench.cluster.status("node-0")["health"].to_string();
+        health.contains("site_bypassed").then_some(health)
+    });
+    assert!(health.contains("(host store.test)") && !health.contains("Sesame"), "{health}");
     for (name, ns, status, code) in [
         ("app", "unknown.test", 404, "NAME_UNKNOWN"),
         ("missing", "own.test", 404, "BLOB_UNKNOWN"),

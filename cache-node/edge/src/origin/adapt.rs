@@ -131,13 +131,14 @@ impl OriginClient {
                 return Ok(not_modified);
             }
         }
+        let is_layer = shoal_http::upstream::is_layer(site, &request.target);
         let response = if follows && follow::is_enabled(site) {
             self.send_following(site, request).await?
         } else {
             self.send(site, request).await?
         };
         if follows && is_get {
-            self.report_bypass(site, &response);
+            self.report_bypass(site, &response, is_layer);
         }
         Ok(response)
     }

@@ -19,11 +19,14 @@ pub enum SiteProblem {
     Rejections,
     /// Nearly every request reaches the origin.
     NoSavings,
+    /// Clients download a registry's layers from another host.
+    Bypass,
 }
 
 impl SiteProblem {
     /// All problems, in order.
-    pub const ALL: [Self; 4] = [Self::Loop, Self::Errors, Self::Rejections, Self::NoSavings];
+    pub const ALL: [Self; 5] =
+        [Self::Loop, Self::Errors, Self::Rejections, Self::NoSavings, Self::Bypass];
 
     /// The code of its finding.
     pub fn code(self) -> &'static str {
@@ -32,6 +35,7 @@ impl SiteProblem {
             Self::Errors => "site",
             Self::Rejections => "site_rejects",
             Self::NoSavings => "site_saves_nothing",
+            Self::Bypass => "site_bypassed",
         }
     }
 }
@@ -152,6 +156,13 @@ causes! {
         remedies::VARIED_HEADER;
     TRACKING = "tracking", NoSavings, "The key makes one copy per value of a tracking parameter",
         remedies::TRACKING;
+
+    UNFOLLOWED_REDIRECT = "unfollowed_redirect", Bypass,
+        "The registry redirects them to a host that the site does not follow",
+        "Add the host to the site's follow, where \"...\" stands for the preset's hosts.";
+    INSECURE_REDIRECT = "insecure_redirect", Bypass,
+        "The registry redirects them from HTTPS to HTTP, which Shoal never follows",
+        "Let the registry redirect to an https:// URL.";
 }
 
 impl SiteCause {

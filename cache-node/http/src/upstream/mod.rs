@@ -65,7 +65,7 @@ pub(crate) use kind::UpstreamKind;
 pub use policy::{
     AdaptedRequest, Adapter, AllowedConditions, DigestGroup, ProbeMethod, RequestPolicy,
 };
-pub use registry::{is_docker_hub, routes_by_query};
+pub use registry::{is_docker_hub, is_layer, routes_by_query};
 pub(crate) use s3::find_host_bucket;
 pub use s3::settle_open_read;
 

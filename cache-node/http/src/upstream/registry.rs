@@ -103,6 +103,11 @@ pub fn routes_by_query(site: &Site) -> bool {
     !site.registries.is_empty()
 }
 
+/// Whether a target names a layer or another blob of a registry.
+pub fn is_layer(site: &Site, target: &str) -> bool {
+    is_declared(site) && Reference::parse(target).is_some_and(|it| it.kind == DigestKind::Blob)
+}
+
 /// Whether the site's origin is Docker Hub.
 pub fn is_docker_hub(site: &Site) -> bool {
     DOCKER_HUB.1.strip_prefix("https://") == Some(site.authority().as_str())
