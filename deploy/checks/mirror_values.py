@@ -35,7 +35,7 @@ def check_one_value_equals_the_long_form() -> None:
         "registryMirror": {"hostsDir": "/etc/cri/conf.d/hosts", "registries": usual},
         "pod": {"tolerations": [{"operator": "Exists"}], "priorityClassName": "system-node-critical"},
     }
-    site = {"preset": "registry", "hosts": ["127.0.0.1"], "registries": usual}
+    site = {"preset": "registry", "hosts": ["127.0.0.1"], "registries": ["..."]}
     long = render({**others, "cluster": {"enabled": True}, "pools": {"mirror": pool}, "sites": {"mirror": site}})
     short = render({**others, "mirror": {"distribution": "talos"}})
     for name in long.keys() | short.keys():
@@ -45,7 +45,7 @@ def check_one_value_equals_the_long_form() -> None:
 def check_own_values_have_precedence() -> None:
     registries = ["Own.test=http://own.test:5000", "ghcr.io", "..."]
     found = render({
-        "mirror": {"distribution": "openshift", "registries": registries},
+        "mirror": {"distribution": "openshift", "registries": registries, "fallback": "WhenUnready"},
         "pools": {"web": {"replicas": 3},
                   "mirror": {"registryMirror": {"port": 81}, "pod": {"tolerations": []}}},
         "sites": {"mirror": {"hosts": ["*"]}},
@@ -53,10 +53,9 @@ def check_own_values_have_precedence() -> None:
     pool, site = found["CachePool/mirror"]["spec"], found["CacheSite/mirror"]["spec"]
     names = pool["registryMirror"].pop("registries")
     expect("the pool's registries", names[:4], ["own.test", "ghcr.io", "docker.io", "quay.io"])
-    expect("registryMirror", pool["registryMirror"], {"runtime": "CRI-O", "port": 81})
+    expect("registryMirror", pool["registryMirror"], {"runtime": "CRI-O", "port": 81, "fallback": "WhenUnready"})
     expect("tolerations", pool["pod"]["tolerations"], [])
-    expect("the site", (site["preset"], site["hosts"]), ("registry", ["*"]))
-    expect("the site's registries", site["registries"], [registries[0], *names[1:]])
+    expect("the site", (site["preset"], site["hosts"], site["registries"]), ("registry", ["*"], registries))
     expect("the other pool", found["CachePool/web"]["spec"]["replicas"], 3)
 
 

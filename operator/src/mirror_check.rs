@@ -33,7 +33,7 @@ pub fn find_site<'a>(
     mirror: &RegistryMirror,
     host: &str,
     sites: &'a [StoredSite],
-) -> Result<&'a str, String> {
+) -> Result<&'a StoredSite, String> {
     let hosts = sites.iter().flat_map(|site| site.hosts.iter().map(move |it| (site, it.as_str())));
     let Some((site, _)) = find_owner(host, hosts) else {
         return Err(format!(
@@ -42,7 +42,7 @@ pub fn find_site<'a>(
         ));
     };
     match find_unlisted(mirror, site).join(", ") {
-        unlisted if unlisted.is_empty() => Ok(&site.name),
+        unlisted if unlisted.is_empty() => Ok(site),
         unlisted => Err(format!(
             "the site {} does not list {unlisted}, so the mirror does not serve those images: add \
              them to the site's registries, or remove them from registryMirror.registries",
@@ -55,17 +55,37 @@ fn find_unlisted<'a>(mirror: &'a RegistryMirror, site: &StoredSite) -> Vec<&'a s
     let wanted = mirror.registries.iter().map(String::as_str);
     if site.registries.is_empty() {
         // Such a site sends everything to its origin, which suits containerd with one registry.
-        let suits = mirror.registries.len() == 1 && mirror.runtime() != MirrorRuntime::CriO;
+        let suits = matches!(&mirror.registries[..], [only] if !only.contains('*'))
+            && mirror.runtime() != MirrorRuntime::CriO
+            && mirror.falls_back_on_error();
         return if suits { Vec::new() } else { wanted.collect() };
     }
-    // The nodes' own code matches the names. It may not know the entries of a newer version.
+    let Some(is_listed) = build_matcher(&site.registries) else { return Vec::new() };
+    // No exact entry has such a name, so only a pattern of the site covers a pattern of the pool.
+    wanted.filter(|name| !is_listed(&name.replace('*', "0-any-0"))).collect()
+}
+
+/// Whether one of `entries` names a registry, by the nodes' own code. `None` if that code does not know
+/// the entries of a newer version.
+fn build_matcher(entries: &[String]) -> Option<impl Fn(&str) -> bool> {
+    let entries: BTreeSet<_> = entries.iter().collect();
     let config = json!({
-        "name": "mirror", "hosts": ["*"], "origin": "http://origin.invalid",
-        "registries": site.registries,
+        "name": "mirror", "hosts": ["*"], "origin": "http://origin.invalid", "registries": entries,
     });
-    let sites = serde_json::from_value(config).ok().and_then(|it| Sites::new(vec![it]).ok());
-    let Some(site) = sites.and_then(|sites| sites.get("mirror")) else { return Vec::new() };
-    wanted.filter(|name| upstream::refusal(&site, &format!("/v2/?ns={name}")).is_some()).collect()
+    let site = Sites::new(vec![serde_json::from_value(config).ok()?]).ok()?.get("mirror")?;
+    Some(move |name: &str| upstream::refusal(&site, &format!("/v2/?ns={name}")).is_none())
+}
+
+/// Explains why the deny rules of `site` stop no pull, unless the pool has made its choice.
+pub fn find_void_denials(mirror: &RegistryMirror, site: &StoredSite) -> Option<String> {
+    let denies = site.path.iter().any(|rule| rule["deny"] == true);
+    (denies && mirror.fallback.is_none()).then(|| {
+        format!(
+            "the site {} has deny rules, but the runtime pulls a denied image from the registry \
+             itself: set registryMirror.fallback to WhenUnready, or to OnError to accept that",
+            site.name
+        )
+    })
 }
 
 /// Whether a node has had a request for `site`, by its metrics; `None` if it lacks the site.
@@ -108,9 +128,11 @@ impl MachineImages {
         let new = later.images.iter();
         let new = new
             .filter(|(names, bytes)| !self.has_image(names) && (all_remain || *bytes > smallest));
+        let is_listed = build_matcher(registries);
         let is_mirrored = |name: &&String| {
             let registry = name.split('/').next().unwrap_or_default();
-            name.contains('@') && registries.iter().any(|it| it == registry)
+            let is_exact = registries.iter().any(|it| it == registry);
+            name.contains('@') && (is_exact || is_listed.as_ref().is_some_and(|it| it(registry)))
         };
         let mut pulled = new.filter_map(|(names, _)| names.iter().find(is_mirrored));
         pulled.nth(usize::from(self.is_starting)).map(String::as_str)

@@ -70,6 +70,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use shoal_http::site::Sites;
 use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
@@ -130,6 +131,8 @@ pub struct AdminState {
     pub metrics: Metrics,
     /// The content of `/readyz`.
     pub ready: watch::Receiver<Readiness>,
+    /// The sites, for `/readyz?mirror=HOST`; `None` unless the member is a running node.
+    pub sites: watch::Receiver<Option<Arc<Current<Sites>>>>,
     /// The content of `/status`; called per request, must not wait.
     pub status: Arc<dyn Fn() -> StatusDocument + Send + Sync>,
     /// The disk with the Raft log, for `/livez`; called per request, must not wait.
@@ -289,7 +292,7 @@ async fn respond(request: &Request<Incoming>, shared: &ListenerState) -> Respons
             None => plain_response(StatusCode::OK, "live\n"),
         },
         "/readyz" => {
-            let Readiness { ready, reason } = state.ready.borrow().clone();
+            let Readiness { ready, reason } = judge_readiness(state, request.uri().query());
             let code = if ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
             plain_response(code, format!("{reason}\n"))
         }
@@ -305,6 +308,18 @@ async fn respond(request: &Request<Incoming>, shared: &ListenerState) -> Respons
         path if let Some(file) = page::file(path) => file,
         _ => plain_response(StatusCode::NOT_FOUND, "not found; / lists the available paths\n"),
     }
+}
+
+/// With `mirror=HOST`, the site of that host must also select registries. Any other site would answer
+/// for every registry with the content of its origin.
+fn judge_readiness(state: &AdminState, query: Option<&str>) -> Readiness {
+    let own = state.ready.borrow().clone();
+    let Some(host) = query.and_then(|query| query.strip_prefix("mirror=")) else { return own };
+    let site = state.sites.borrow().as_ref().and_then(|sites| sites.get().find(host));
+    if !own.ready || site.is_some_and(|site| shoal_http::upstream::routes_by_query(&site)) {
+        return own;
+    }
+    Readiness { ready: false, reason: "no site with registries has that host".to_owned() }
 }
 
 fn encoded_response<E: std::fmt::Display>(

@@ -31,6 +31,7 @@ fn start_with(tokens: Tokens) -> TestListener {
         log_disk: Arc::new(|| None),
         metrics,
         ready: ready_receiver,
+        sites: watch::channel(None).1,
         status: Arc::new(|| StatusDocument { name: "node-7".into(), ..Default::default() }),
         control: table,
         tokens: Arc::new(tokens.into()),

@@ -80,6 +80,7 @@ pub(super) async fn run(
     let control = ControlRuntime::start().map_err(NodeError::Threads)?;
     let groups = TaskGroups::new(&control);
     let (node, service) = CacheNode::build(running, cache, &groups).await?;
+    running.sites.send_replace(Some(node.sites.current()));
     let store = node.counters.store.clone();
     let memory = BudgetKeeper::new(store, cache, &running.config.node, &running.metrics)?;
     groups.session.for_control().spawn_until_stopped("memory-budget", memory.run());

@@ -41,6 +41,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use shoal_http::site::Sites;
 use shoal_proto::NodeId;
 use shoal_proto::wire::v1;
 use shoal_swarm::Sealer;
@@ -187,6 +188,8 @@ struct RunningMember {
     super_node: watch::Sender<Weak<SuperNode>>,
     /// Set once the role can answer control calls.
     control: watch::Sender<Option<Arc<ControlRouter>>>,
+    /// Set once a node has loaded its sites.
+    sites: watch::Sender<Option<Arc<Current<Sites>>>>,
     tokens: Arc<Current<Tokens>>,
     signals: Signals,
 }
@@ -298,6 +301,7 @@ impl RunningMember {
             ready: watch::Sender::new(starting),
             status: watch::Sender::new(Arc::new(move || first.clone())),
             control: watch::Sender::new(None),
+            sites: watch::Sender::new(None),
             super_node: watch::Sender::default(),
             tokens,
             signals,
@@ -333,6 +337,7 @@ impl RunningMember {
                 }
             }),
             control: self.control.subscribe(),
+            sites: self.sites.subscribe(),
             tokens: self.tokens.clone(),
             calls: AdminMetrics::new(&self.metrics)?,
             tls: self.config.admin.tls.clone(),

@@ -7,10 +7,13 @@ import tempfile
 
 from bench import Bench, run
 from images import flags, registry, write_containerd
-from lab import BIN, ROOT, Cluster, Member, Trouble, eventually
+from lab import BIN, ROOT, Cluster, Member, Trouble, eventually, fetch
 from tokens import IMAGE
 
-# Stands in for kubectl and the API server's proxy.
+# No server has this name. Only the site knows where the registry is.
+BY_PATTERN = "one.registries.localhost"
+MESSAGE = "not on these machines"
+# Stands in for kubectl and the API server's proxy. The apiserver tests run the plug-in's queries.
 KUBECTL = """#!/bin/sh
 case "$2" in
 cachepools) echo mirror ;;
@@ -28,17 +31,21 @@ class Machine:
         self.bench, self.folder = bench, bench.new_folder("hosts")
         own = bench.new_folder("sidecar")
         port = node.edge.rsplit(":", 1)[1]
-        bench.start(
+        self.sidecar = bench.start(
             [BIN / "shoal", "registry-mirror", "--pool", "a/mirror", "--admin", node.admin, "--port", port,
              "--hosts-dir", self.folder, "--report", own / "report", *arguments], own / "log")
         eventually("the runtime's files", self.list_files, every=0.05)
 
     def list_files(self) -> list[pathlib.Path]:
-        return list(self.folder.glob("*/hosts.toml"))
+        return [*self.folder.glob("*/hosts.toml"), *self.folder.glob("*.conf")]
 
     def pull(self, name: str) -> None:
-        """Pulls with a new containerd."""
+        """Pulls with a new containerd, or with the library of CRI-O."""
         home = self.bench.new_home()
+        for file in self.folder.glob("*.conf"):
+            run(home, "skopeo", "--registries-conf", file, "copy", "--insecure-policy", "--src-tls-verify=false",
+                f"docker://{name}/{IMAGE}:1", f"dir:{home / 'image'}")
+            return
         # A socket's path has 107 characters at most.
         with tempfile.TemporaryDirectory(prefix="shoal-") as short:
             socket = pathlib.Path(short) / "sock"
@@ -50,6 +57,15 @@ class Machine:
                     self.folder, f"{name}/{IMAGE}:1")
             finally:
                 daemon.end()
+
+    def expect_denial(self, name: str) -> None:
+        try:
+            self.pull(name)
+        except Trouble as trouble:
+            if MESSAGE not in str(trouble):
+                raise
+        else:
+            raise Trouble("a denied image was pulled without a fallback")
 
 
 def read_savings(bench: Bench, nodes: list[Member]) -> str:
@@ -64,15 +80,34 @@ def read_savings(bench: Bench, nodes: list[Member]) -> str:
 def pull_on_machines(bench: Bench) -> str:
     url, _ = registry(bench)
     origin = bench.proxy(url)
-    name = origin.removeprefix("http://")
+    # Two more names of the same registry, which the runtime can also reach directly.
+    denied, unlisted = origin.removeprefix("http://"), url.removeprefix("http://")
+    rule = f'{{prefix = "/v2/{denied.replace(":", "__")}/", deny = true, message = "{MESSAGE}"}}'
+    site = flags(f'registries=["*.registries.localhost={bench.proxy(url)}", "{denied}={origin}"]',
+                 f"path=[{rule}]")
     cluster = Cluster(bench.lab, "cluster", "--super-nodes", "1", "--nodes", "2", "--origin", origin,
-                      *flags(f'registries=["{name}={origin}"]'))
-    for node in cluster.nodes:
-        Machine(bench, node, "--registry", name).pull(name)
+                      "--host", "127.0.0.1", *site)
+    first = cluster.nodes[0]
+    if fetch(f"{first.admin}/readyz?mirror=other.test")[0] != 503:
+        raise Trouble("a node is ready as a mirror for a host without a site")
+
+    machines = [Machine(bench, node, "--registry", "*.registries.localhost") for node in cluster.nodes]
+    for machine in machines:
+        machine.pull(BY_PATTERN)
     saved = read_savings(bench, cluster.nodes)
     if saved != "50%":
         raise Trouble(f"after two pulls of one image, the plug-in shows {saved} as saved")
-    return f"{saved} saved on two machines"
+    machines[0].pull(unlisted)
+
+    for runtime in ((), ("--cri-o",)):
+        Machine(bench, first, *runtime, "--registry", denied).pull(denied)
+        strict = Machine(bench, first, *runtime, "--registry", denied, "--registry", BY_PATTERN, "--no-fallback")
+        strict.expect_denial(denied)
+        strict.pull(BY_PATTERN)
+        strict.sidecar.end()
+        if strict.list_files():
+            raise Trouble("files without a fallback outlive their process")
+    return f"{saved} saved on two machines; a denial holds only without a fallback"
 
 
-ROWS = {"machines": ("containerd, by the sidecar", pull_on_machines)}
+ROWS = {"machines": ("containerd and skopeo, by the sidecar", pull_on_machines)}

@@ -3501,6 +3501,13 @@ spec:
                   Needs `perMachine`.
                 nullable: true
                 properties:
+                  fallback:
+                    description: When the runtime pulls from the registry instead of the node.
+                    enum:
+                    - OnError
+                    - WhenUnready
+                    nullable: true
+                    type: string
                   hostsDir:
                     default: /etc/containerd/certs.d
                     description: |-
@@ -3520,11 +3527,12 @@ spec:
                     type: integer
                   registries:
                     description: |-
-                      The registries, by their names in images: `docker.io`, `registry.example.com:5000`. A site
-                      of the cluster must serve them for the host `127.0.0.1`.
+                      The registries, by their names in images: `docker.io`, `registry.example.com:5000`, or a
+                      pattern such as `*.azurecr.io`. A site of the cluster must serve them for the host `127.0.0.1`.
                     items:
                       maxLength: 253
-                      pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?(:[0-9]{1,5})?$
+                      pattern: >-
+                        ^([a-z0-9]([-a-z0-9.]*[a-z0-9])?|([a-z0-9*][-a-z0-9*]*\.)+[a-z][a-z0-9]*)(:[0-9]{1,5})?$
                       type: string
                     maxItems: 32
                     minItems: 1
@@ -3540,6 +3548,11 @@ spec:
                 required:
                 - registries
                 type: object
+                x-kubernetes-validations:
+                - message: "CRI-O does not name the registry to the mirror of a pattern: name each registry"
+                  rule: "!has(self.runtime) || self.runtime != 'CRI-O' || self.registries.all(r, !r.contains('*'))"
+                - message: "with a pattern, fallback: WhenUnready would block all other registries: name each registry"
+                  rule: "!has(self.fallback) || self.fallback != 'WhenUnready' || self.registries.all(r, !r.contains('*'))"
               replaceAfterSeconds:
                 default: 600
                 description: |-

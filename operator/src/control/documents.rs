@@ -152,6 +152,8 @@ pub struct StoredSite {
     pub hosts: Vec<String>,
     /// The registries that it mirrors.
     pub registries: Vec<String>,
+    /// Its path rules.
+    pub path: Vec<Value>,
 }
 
 /// `GET /v1/sites`.

@@ -100,15 +100,17 @@ impl MirrorCheck {
         };
         let checks = watched.iter().map(|node| {
             let (listener, machine) = nodes[node];
-            inspect(context, caller, listener, machine, site)
+            inspect(context, caller, listener, machine, &site.name)
         });
         for (node, sighting) in watched.iter().zip(join_all(checks).await) {
             self.watch.record(node, sighting, &options.registries);
         }
-        self.problem = self.watch.find_ignored().and_then(|(node, image)| {
+        let ignored = self.watch.find_ignored().and_then(|(node, image)| {
             let (_, machine) = nodes.get(node)?;
             Some(("MirrorIgnored", mirror_check::describe_ignored(options, machine, image)))
         });
+        let void_denials = mirror_check::find_void_denials(options, site);
+        self.problem = ignored.or(void_denials.map(|message| ("DenyRulesBypassed", message)));
     }
 }
 

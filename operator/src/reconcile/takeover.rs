@@ -145,7 +145,7 @@ mod tests {
     }
 
     fn stored(name: &str, host: &str) -> StoredSite {
-        StoredSite { name: name.to_owned(), hosts: vec![host.to_owned()], registries: Vec::new() }
+        StoredSite { name: name.to_owned(), hosts: vec![host.to_owned()], ..StoredSite::default() }
     }
 
     #[test]

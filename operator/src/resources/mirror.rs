@@ -52,6 +52,7 @@ pub(super) fn add(
     let mut command = vec!["shoal", "registry-mirror", "--pool", &pool, "--port", &port];
     command.extend(["--address", LOOPBACK, "--hosts-dir", folder, "--report", &report]);
     command.extend(is_cri_o.then_some("--cri-o"));
+    command.extend((!mirror.falls_back_on_error()).then_some("--no-fallback"));
     // The folder has the same path as on the host, so that paths in messages are correct.
     let mut mounts = vec![
         json!({ "name": HOSTS, "mountPath": folder }),

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use super::names;
 use crate::crd::cluster::Telemetry;
 use crate::crd::common::{Image, Resources};
+use crate::crd::mirror::RegistryMirror;
 use crate::crd::pod::PodOptions;
 use crate::crd::{CacheCluster, CachePool};
 
@@ -51,7 +52,9 @@ pub fn node_template(cluster: &CacheCluster, pool: &CachePool) -> String {
         more["moreClientTls"] = true.into();
     }
     if let Some(mirror) = &spec.registry_mirror {
-        more["registryMirror"] = json!(mirror);
+        // Stating the default changes no pod.
+        let fallback = mirror.fallback.filter(|_| !mirror.falls_back_on_error());
+        more["registryMirror"] = json!(RegistryMirror { fallback, ..mirror.clone() });
     }
     if !cluster.spec.service_account.is_empty() {
         more["serviceAccount"] = json!(cluster.spec.service_account);

@@ -242,7 +242,7 @@ async fn installs_a_mirror(runner: &mut HelmRunner<'_>) {
     let chart = chart();
     for (helm, distribution) in [("helm3", "gke"), ("helm", "k3s")] {
         runner.helm = tools().join(helm);
-        let mirror = json!({ "distribution": distribution, "registries": ["own.test", "..."] });
+        let mirror = json!({ "distribution": distribution, "registries": ["*.a.test", "..."] });
         let values = json!({ "operator": { "enabled": false }, "mirror": mirror });
         let notes = runner.helm(&["install", "images", &chart], &values).await.unwrap();
         assert!(notes.contains("kubectl shoal mirror"), "{notes}");

@@ -43,6 +43,7 @@ async fn a_pool_shares_its_machines_disk_and_is_their_mirror() {
 
     only_a_new_pool_requests_its_storage(&fixture).await;
     registries_without_a_site_are_reported(&fixture).await;
+    deny_rules_without_effect_are_reported(&plane, &fixture).await;
     an_ignored_mirror_is_reported(&fixture).await;
     errors_of_the_sidecar_are_reported(&fixture).await;
     the_runtime_selects_the_sidecar(&fixture).await;
@@ -126,6 +127,18 @@ async fn registries_without_a_site_are_reported(fixture: &OperatorFixture) {
     wait_for_report(fixture, "RegistryNotServed", "images does not list ghcr.io,").await;
     let both = Patch::Merge(json!({ "spec": { "registries": ["docker.io", "ghcr.io"] } }));
     fixture.api::<CacheSite>().patch("images", &PatchParams::default(), &both).await.unwrap();
+    wait_for_report(fixture, "Sound", "").await;
+}
+
+async fn deny_rules_without_effect_are_reported(plane: &ControlPlane, fixture: &OperatorFixture) {
+    let rule = Patch::Merge(json!({ "spec": { "path": [{ "prefix": "/v2/a/", "deny": true }] } }));
+    fixture.api::<CacheSite>().patch("images", &PatchParams::default(), &rule).await.unwrap();
+    wait_for_report(fixture, "DenyRulesBypassed", "the site images has deny rules").await;
+    let shown = crate::plugin::shoal(plane, SPACE, &["mirror"]).unwrap();
+    for part in ["CachePool/edge", "\nmirrors-a ", "\nDenyRulesBypassed: the site images"] {
+        assert!(shown.contains(part), "{shown}");
+    }
+    fixture.patch_pool("edge", json!({ "registryMirror": { "fallback": "OnError" } })).await;
     wait_for_report(fixture, "Sound", "").await;
 }
 

@@ -101,6 +101,17 @@ fn runtime_selects_the_folder_and_whether_there_is_a_sidecar() {
 }
 
 #[test]
+fn only_another_fallback_changes_the_pods() {
+    let with = |fallback: Value| {
+        node(json!({}), Some(json!({ "registries": ["docker.io"], "fallback": fallback })))
+    };
+    assert_eq!(with(json!("OnError")), with(Value::Null));
+    let mut strict = with(json!("WhenUnready"));
+    assert_ne!(strict.metadata, with(Value::Null).metadata);
+    assert!(command(&sidecar(&mut strict)).contains(" --no-fallback "));
+}
+
+#[test]
 fn sidecar_error_is_reported_with_its_kubernetes_node() {
     let pod = |exit_code: i32, message: &str| -> Pod {
         let ended = json!({ "terminated": { "exitCode": exit_code, "message": message } });

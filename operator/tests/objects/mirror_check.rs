@@ -14,7 +14,7 @@ const LATER_S: i64 = START_S + 3_600;
 
 fn check_sites(mirror: Value, host: &str, sites: Value) -> Result<String, String> {
     let sites: Vec<StoredSite> = serde_json::from_value(sites).unwrap();
-    find_site(&serde_json::from_value(mirror).unwrap(), host, &sites).map(str::to_owned)
+    find_site(&serde_json::from_value(mirror).unwrap(), host, &sites).map(|site| site.name.clone())
 }
 
 #[test]
@@ -41,6 +41,27 @@ fn site_without_registries_serves_one_registry_to_containerd() {
     assert!(check(json!({ "registries": ["a.test"] })));
     assert!(!check(json!({ "registries": ["a.test", "b.test"] })));
     assert!(!check(json!({ "registries": ["a.test"], "runtime": "CRI-O" })));
+    assert!(!check(json!({ "registries": ["a.test"], "fallback": "WhenUnready" })));
+    assert!(!check(json!({ "registries": ["*.a.test"] })));
+}
+
+#[test]
+fn only_a_pattern_of_the_site_covers_a_pattern_of_the_pool() {
+    let sites = json!([{ "name": "a", "hosts": ["*"], "registries": ["*.a.test", "a.b.test"] }]);
+    let check = |name| check_sites(json!({ "registries": [name] }), "*", sites.clone()).is_ok();
+    assert_eq!(["*.a.test", "*-eu.a.test", "*.b.test"].map(check), [true, true, false]);
+}
+
+#[test]
+fn a_direct_pull_from_a_registry_of_a_pattern_is_reported() {
+    for (image, is_reported) in [("eu.a.test/c@1", true), ("eu.b.test/c@1", false)] {
+        let mut watch = MirrorWatch::default();
+        let node = watch.select(&ready_nodes(1), LATER_S).remove(0);
+        for images in [&[][..], &[(image, 10)]] {
+            watch.record(&node, unused(images, LATER_S), &["*.a.test".to_owned()]);
+        }
+        assert_eq!(watch.find_ignored().is_some(), is_reported, "{image}");
+    }
 }
 
 #[test]

@@ -50,10 +50,12 @@ fn file_text(mirror: &MirrorFiles) -> String {
     let mut text = mirror.marker_line() + "\n";
     for registry in &mirror.registries {
         let prefix = registry.replace(':', "__");
-        text += &format!(
-            "\n[[registry]]\nlocation = \"{registry}\"\n\n\
-             [[registry.mirror]]\nlocation = \"{address}:{port}/{prefix}\"\ninsecure = true\n"
-        );
+        let node = format!("location = \"{address}:{port}/{prefix}\"\ninsecure = true\n");
+        text += &if mirror.no_fallback {
+            format!("\n[[registry]]\nprefix = \"{registry}\"\n{node}")
+        } else {
+            format!("\n[[registry]]\nlocation = \"{registry}\"\n\n[[registry.mirror]]\n{node}")
+        };
     }
     text
 }
@@ -74,6 +76,7 @@ mod tests {
             pool: "web/edge".to_owned(),
             address: [127, 0, 0, 1].into(),
             port: 7480,
+            no_fallback: false,
             registries: vec!["docker.io".to_owned(), "a.test:5000".to_owned()],
         }
     }

@@ -3,6 +3,9 @@
 //! Invariant: a folder that contains anything except this pool's file belongs to somebody else, and
 //! is neither changed nor removed. While a registry's folder exists, containerd reads no other
 //! configuration for that registry, so a folder is removed together with its file.
+//!
+//! containerd has no patterns. For those, the folder `_default` sends it to the node for every registry
+//! without a folder, and the node answers 404 for the registries that its site does not list.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -16,6 +19,8 @@ use crate::files::{self, PLAIN_MODE};
 
 /// containerd's name of the file.
 const FILE: &str = "hosts.toml";
+/// containerd's folder for all registries that have none of their own.
+const DEFAULT_FOLDER: &str = "_default";
 /// The start of each file's first line; the pool's name and [`END`] follow.
 const MARK: &str = "# Written by Shoal for the pool ";
 const END: &str = "; changes are lost.";
@@ -32,7 +37,7 @@ pub(super) struct MirrorFiles {
     /// `registries.conf.d`
     #[arg(long = "hosts-dir", value_name = "FOLDER", default_value = "/etc/containerd/certs.d")]
     pub(super) folder: PathBuf,
-    /// A registry, such as docker.io; may be given several times
+    /// A registry, such as docker.io or *.azurecr.io; may be given several times
     #[arg(long = "registry", value_name = "NAME", required = true)]
     pub(super) registries: Vec<String>,
     /// The address at which containerd reaches the node
@@ -44,6 +49,9 @@ pub(super) struct MirrorFiles {
     /// The pool, which owns the files
     #[arg(long, value_name = "NAMESPACE/NAME")]
     pub(super) pool: String,
+    /// While the node is ready, fail a pull that it refuses, instead of pulling from the registry
+    #[arg(long)]
+    pub(super) no_fallback: bool,
 }
 
 /// Who owns a registry's folder.
@@ -58,6 +66,20 @@ enum FolderOwner {
 }
 
 impl MirrorFiles {
+    pub(super) fn has_pattern(&self) -> bool {
+        self.registries.iter().any(|registry| registry.contains('*'))
+    }
+
+    /// The target at the admin listener that must answer 200 while the files exist. With a pattern or
+    /// without a fallback, a missing or wrong site would break pulls, so the node must have a suitable one.
+    pub(super) fn choose_probe(&self) -> String {
+        if self.has_pattern() || self.no_fallback {
+            format!("/readyz?mirror={}", SocketAddr::new(self.address, self.port))
+        } else {
+            "/readyz".to_owned()
+        }
+    }
+
     /// Writes all files if the node is `ready`, and removes them otherwise. Returns the problems,
     /// one sentence per registry.
     pub(super) fn apply(&self, ready: bool) -> Vec<String> {
@@ -100,6 +122,7 @@ impl MirrorFiles {
     /// containerd looks first for a folder whose name has no colon.
     fn folder_for(&self, registry: &str) -> PathBuf {
         match registry.rsplit_once(':') {
+            _ if registry.contains('*') => self.folder.join(DEFAULT_FOLDER),
             Some((host, port)) => self.folder.join(format!("{host}_{port}_")),
             None => self.folder.join(registry),
         }
@@ -109,14 +132,18 @@ impl MirrorFiles {
         format!("{MARK}{}{END}", self.pool)
     }
 
-    /// The content of `hosts.toml`. It has no `server`, so containerd falls back to the registry
-    /// itself.
+    /// The content of `hosts.toml`. containerd tries each `host`, and then the `server`, which by
+    /// default is the registry itself.
     fn file_text(&self) -> String {
-        format!(
-            "{}\n[host.\"http://{}\"]\ncapabilities = [\"pull\", \"resolve\"]\ndial_timeout = \"1s\"\n",
-            self.marker_line(),
-            SocketAddr::new(self.address, self.port)
-        )
+        let marker = self.marker_line();
+        let url = format!("http://{}", SocketAddr::new(self.address, self.port));
+        let options = "capabilities = [\"pull\", \"resolve\"]\ndial_timeout = \"1s\"\n";
+        if self.no_fallback {
+            // Older versions of containerd ignore a file without the table `host`.
+            format!("{marker}\nserver = \"{url}\"\n{options}[host]\n")
+        } else {
+            format!("{marker}\n[host.\"{url}\"]\n{options}")
+        }
     }
 
     fn owner(&self, folder: &Path) -> Result<FolderOwner, String> {
@@ -194,6 +221,7 @@ mod tests {
             pool: "web/edge".to_owned(),
             address: [127, 0, 0, 1].into(),
             port: 7480,
+            no_fallback: false,
             registries: registries.iter().map(|name| (*name).to_owned()).collect(),
         }
     }
@@ -236,6 +264,21 @@ mod tests {
         assert_eq!((own.apply(false), tree(folder.path())), (none.clone(), none));
     }
 
+    #[test]
+    fn patterns_share_the_default_folder() {
+        let folder = tempfile::tempdir().unwrap();
+        let own = hosts(folder.path(), &["*.a.test", "b.test", "*.c.test:5000"]);
+        assert!(own.apply(true).is_empty());
+        assert_eq!(tree(folder.path()), ["_default/hosts.toml", "b.test/hosts.toml"]);
+        assert_eq!(own.choose_probe(), "/readyz?mirror=127.0.0.1:7480");
+        assert!(own.apply(false).is_empty() && tree(folder.path()).is_empty());
+        own.apply(true);
+        let exact = hosts(folder.path(), &["b.test"]);
+        assert!(exact.remove_obsolete().is_empty());
+        assert_eq!(tree(folder.path()), ["b.test/hosts.toml"]);
+        assert_eq!(exact.choose_probe(), "/readyz");
+    }
+
     /// The next process cleans up what a killed one left: other ports, registries that are no
     /// longer mirrored, and half-written files.
     #[test]
@@ -264,6 +307,7 @@ mod tests {
             ("docker.io", "docker.io/ca.crt", "-----BEGIN CERTIFICATE-----"),
             ("a.test:5000", "a.test_5000_/hosts.toml", "server = \"x\""),
             ("a.test:5000", "a.test:5000/hosts.toml", "server = \"x\""),
+            ("*.a.test", "_default/hosts.toml", "server = \"x\""),
             ("docker.io", "docker.io", "a file in the place of a folder"),
         ] {
             let folder = tempfile::tempdir().unwrap();

@@ -57,6 +57,11 @@ impl MirrorArgs {
 
 /// Writes and removes the files until a stop signal arrives.
 pub(super) fn run(args: &MirrorArgs) -> Result<(), CliError> {
+    if args.hosts.has_pattern() && (args.cri_o || args.hosts.no_fallback) {
+        return Err(CliError::usage(
+            "a --registry with * works neither with --cri-o nor with --no-fallback: name each registry",
+        ));
+    }
     run_on_current_thread(async {
         let signals = listen_for_signals(false)?;
         let ended = follow_readiness(args, &signals).await;
@@ -71,11 +76,12 @@ pub(super) fn run(args: &MirrorArgs) -> Result<(), CliError> {
 async fn follow_readiness(args: &MirrorArgs, signals: &Signals) -> Result<(), CliError> {
     let MirrorArgs { node, hosts, report, .. } = args;
     let (address, trust) = node.listener()?;
+    let probe = hosts.choose_probe();
     let started = clock::monotonic();
     let obsolete = hosts.remove_obsolete();
     while !signals.stop.is_cancelled() {
         let answer = tokio::select! {
-            answer = client::get((&address, &trust), "/readyz", READY_TIMEOUT) => answer,
+            answer = client::get((&address, &trust), &probe, READY_TIMEOUT) => answer,
             () = signals.stop.cancelled() => break,
         };
         let mut problems = args.apply(matches!(answer, Ok((StatusCode::OK, _))));

@@ -229,8 +229,8 @@ imagePullSecrets:
 {{- end -}}
 {{- end -}}
 {{- $mirror := .Values.mirror | default dict -}}
-{{- if and $mirror.registries (not $mirror.distribution) -}}
-{{- fail "the mirror has registries, but is off: set mirror.distribution, or remove them" -}}
+{{- if and (or $mirror.registries $mirror.fallback) (not $mirror.distribution) -}}
+{{- fail "the mirror has settings, but is off: set mirror.distribution, or remove them" -}}
 {{- end -}}
 {{- if and (or .Values.pools .Values.sites) (not .Values.cluster.enabled) -}}
 {{- fail "pools and sites belong to the cluster of this release: set cluster.enabled=true, or write CachePool and CacheSite objects yourself" -}}

@@ -5,17 +5,19 @@ cluster.enabled, pools or sites includes it first. A repetition changes nothing.
 {{- /* An upgrade with --reuse-values may lack the value. */ -}}
 {{- $mirror := .Values.mirror | default dict -}}
 {{- with $mirror.distribution -}}
-{{- $listed := without ($mirror.registries | default list) "..." -}}
+{{- $listed := $mirror.registries | default (list "...") -}}
 {{- $names := list -}}
-{{- range $listed }}{{ $names = append $names (splitList "=" . | first | lower) }}{{ end -}}
-{{- if has "..." ($mirror.registries | default (list "...")) -}}
+{{- range $listed -}}
+{{- if eq . "..." -}}
 {{- /* The exact names of the preset registry. */ -}}
-{{- range list "docker.io" "ghcr.io" "quay.io" "registry.k8s.io" "gcr.io" "mcr.microsoft.com" "public.ecr.aws" "nvcr.io" -}}
-{{- if not (has . $names) }}{{ $names = append $names . }}{{ $listed = append $listed . }}{{ end -}}
+{{- $names = concat $names (list "docker.io" "ghcr.io" "quay.io" "registry.k8s.io" "gcr.io" "mcr.microsoft.com" "public.ecr.aws" "nvcr.io") -}}
+{{- else -}}
+{{- $names = append $names (splitList "=" . | first | lower) -}}
 {{- end -}}
 {{- end -}}
 {{- $options := get (include "shoal.distributions" $ | fromYaml) . -}}
-{{- $_ := set $options "registries" $names -}}
+{{- $_ := set $options "registries" (uniq $names) -}}
+{{- with $mirror.fallback }}{{ $_ := set $options "fallback" . }}{{ end -}}
 {{- $pod := dict "tolerations" (list (dict "operator" "Exists")) "priorityClassName" "system-node-critical" -}}
 {{- $pool := dict "perMachine" true "registryMirror" $options "pod" $pod -}}
 {{- $site := dict "preset" "registry" "hosts" (list "127.0.0.1") "registries" $listed -}}
