@@ -9,6 +9,8 @@ use serde_json::{Map, Value};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
+use super::fault::SiteFault;
+
 /// No host or registry can have this name.
 const PRESET_ENTRIES: &str = "...";
 /// The keys whose lists may contain [`PRESET_ENTRIES`].
@@ -38,6 +40,14 @@ pub(super) fn expand_table(site: &mut DeTable<'_>, preset: &Map<String, Value>) 
         let added = added.map(|name| Spanned::new(span.clone(), DeValue::String(Cow::Owned(name))));
         *own = own.iter().filter(|entry| !is_mark(entry)).cloned().chain(added).collect();
     }
+}
+
+/// Refuses `...` in a site without a preset. `has_entry` takes a key and an entry of its list.
+pub(super) fn check_without_preset(
+    has_entry: impl Fn(&str, &str) -> bool,
+) -> Result<(), SiteFault> {
+    let found = KEYS.into_iter().find(|key| has_entry(key, PRESET_ENTRIES));
+    found.map_or(Ok(()), |key| Err(SiteFault::new(key, PRESET_ENTRIES, "set preset, or remove it")))
 }
 
 /// The preset's entries that the site does not name itself. `NAME=URL` replaces the preset's `NAME`.

@@ -21,7 +21,12 @@ const SYNTHETIC_SPAN: Range<usize> = usize::MAX - 1..usize::MAX - 1;
 /// # Errors
 /// When there is no such preset.
 pub fn fill(keys: &mut Map<String, Value>) -> Result<(), SiteFault> {
-    let Some(name) = keys.get("preset").and_then(Value::as_str) else { return Ok(()) };
+    let Some(name) = keys.get("preset").and_then(Value::as_str) else {
+        return preset_lists::check_without_preset(|key, entry| {
+            let list = keys.get(key).and_then(Value::as_array);
+            list.is_some_and(|list| list.iter().any(|it| it == entry))
+        });
+    };
     let preset = SitePreset::find(name).map_err(|remedy| SiteFault::new("preset", name, remedy))?;
     let merges = !is_complete(|key| keys.contains_key(key));
     for (key, value) in read_keys_for(preset, keys) {
@@ -52,12 +57,19 @@ pub fn fill(keys: &mut Map<String, Value>) -> Result<(), SiteFault> {
 /// # Errors
 /// When there is no such preset.
 pub fn fill_table(table: &mut ListTable<'_>) -> Result<(), (usize, SiteFault)> {
+    let start = table.span().start;
     let DeValue::Table(entries) = table.get_mut() else { return Ok(()) };
     let text = |entries: &DeTable<'_>, key: &str| {
         let value = entries.get(key).and_then(|value| value.get_ref().as_str());
         value.unwrap_or_default().to_owned()
     };
-    let Some(named) = entries.get("preset") else { return Ok(()) };
+    let Some(named) = entries.get("preset") else {
+        let checked = preset_lists::check_without_preset(|key, entry| {
+            let list = entries.get(key).and_then(|list| list.get_ref().as_array());
+            list.is_some_and(|list| list.iter().any(|it| it.get_ref().as_str() == Some(entry)))
+        });
+        return checked.map_err(|fault| (start, fault));
+    };
     let Some(name) = named.get_ref().as_str() else { return Ok(()) };
     let wrong = |remedy| (named.span().start, SiteFault::new("preset", name, remedy));
     let preset = SitePreset::find(name).map_err(wrong)?;
