@@ -10,7 +10,8 @@
 //! Decided: only the path's extension marks a web file. A request header would let any client store a stand-in
 //! for the others, and nothing depends on whether a name contains a hash.
 
-use http::StatusCode;
+use http::header::ACCEPT;
+use http::{HeaderMap, StatusCode};
 use shoal_proto::ObjectHead;
 
 use super::audience::has_site_lifetime;
@@ -19,7 +20,7 @@ use super::freshness::freshness;
 use super::parts;
 use super::response_facts::ResponseFacts;
 use super::serve::is_ever_fresh;
-use crate::message::hop::HeaderLookup;
+use crate::message::hop::{self, HeaderLookup};
 use crate::site::Site;
 use crate::upstream::packages;
 
@@ -39,6 +40,13 @@ pub fn is_web_file(site: &Site, target: &str) -> bool {
     EXTENSIONS.iter().any(|known| known.eq_ignore_ascii_case(extension))
         && !site.origin_authorizes()
         && packages::find_index_types(site, target).is_none()
+}
+
+/// Whether a request may be an action, such as `/repo/star/vue.js`, which must reach the origin only once.
+/// That is a visitor's click, or a call that a script makes with the user's credentials.
+pub fn may_be_action(headers: &HeaderMap, has_credentials: bool) -> bool {
+    hop::members(headers, &ACCEPT).any(|kind| kind.starts_with(b"text/html"))
+        || (has_credentials && headers.value("sec-fetch-dest") == Some(b"empty"))
 }
 
 /// Whether a response to the request for a web file would be a stand-in.
@@ -91,7 +99,6 @@ mod tests {
     use super::*;
     use crate::caching::freshness::ExchangeTimes;
     use crate::headers_tests::headers;
-    use crate::message::hop;
     use crate::site::Sites;
 
     fn build_site(keys: &str) -> Arc<Site> {
@@ -118,6 +125,19 @@ mod tests {
         }
         assert!(!is_web_file(&build_site("preset = 'npm'"), "/chart.js"));
         assert!(!is_web_file(&build_site("access = 'origin'"), "/a.js"));
+    }
+
+    #[test]
+    fn clicks_and_calls_of_users_may_be_actions() {
+        for (lines, has_credentials, expected) in [
+            ("accept: text/html,*/*;q=0.8", false, true),
+            ("sec-fetch-dest: empty", true, true),
+            ("sec-fetch-dest: empty", false, false),
+            ("sec-fetch-dest: script", true, false),
+            ("accept: text/css,*/*;q=0.1", true, false),
+        ] {
+            assert_eq!(may_be_action(&headers(lines), has_credentials), expected, "{lines}");
+        }
     }
 
     #[test]

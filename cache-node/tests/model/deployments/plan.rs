@@ -30,6 +30,8 @@ pub(super) enum DeploymentStep {
     Get {
         node: usize,
         file: SiteFile,
+        /// The visitor has followed a link, so the request may have an effect at the origin.
+        is_navigation: bool,
     },
     /// New connections reach the next version, except for the first few.
     Deploy {
@@ -69,10 +71,15 @@ impl DeploymentPlan {
                 let other = SiteFile::Script(rng.below(version + 2));
                 let earlier = SiteFile::Script(version.saturating_sub(1));
                 let file = rng.pick(&[SiteFile::Page, SiteFile::Script(version), earlier, other]);
-                steps.push(DeploymentStep::Get { node: rng.below(2), file });
+                let is_navigation = rng.chance(15);
+                steps.push(DeploymentStep::Get { node: rng.below(2), file, is_navigation });
             }
         };
-        steps.push(DeploymentStep::Get { node: rng.below(2), file: SiteFile::Script(0) });
+        steps.push(DeploymentStep::Get {
+            node: rng.below(2),
+            file: SiteFile::Script(0),
+            is_navigation: false,
+        });
         visit(&mut steps, rng, 0);
         for version in 1..=1 + rng.below(2) {
             steps.push(DeploymentStep::Deploy { old_connections: rng.below(3) });

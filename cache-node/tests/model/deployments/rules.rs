@@ -26,7 +26,7 @@ const fn rule(
     DeploymentRule { cases, fault, needs_repeat, judge }
 }
 
-pub(super) const RULES: [DeploymentRule; 9] = [
+pub(super) const RULES: [DeploymentRule; 10] = [
     rule("responses", "a response is not one of the origin's", false, judge_content),
     rule("fills after a site's purge", "a fill uses an older connection", false, judge_connection),
     rule("purged files", "a purged response is served", false, judge_purged),
@@ -34,6 +34,7 @@ pub(super) const RULES: [DeploymentRule; 9] = [
     rule("stand-ins", "a stand-in gets a lifetime from the site", false, judge_stand_in),
     rule("missing scripts", "a script is not tried on a new connection", false, judge_second_try),
     rule("scripts found by a second try", "a client gets the stand-in", false, judge_found),
+    rule("links to missing scripts", "a visitor's click is sent twice", false, judge_navigation),
     rule("requests at the origin", "a request costs too many fetches", true, judge_cost),
     rule("stored files", "a stored file is fetched again", true, judge_hit),
 ];
@@ -43,15 +44,25 @@ pub(super) struct FileVisit<'a> {
     history: &'a DeploymentHistory,
     step: usize,
     file: SiteFile,
+    is_navigation: bool,
     response: &'a WireResponse,
     fetches: Vec<ServerFetch>,
 }
 
 impl<'a> FileVisit<'a> {
     fn find(history: &'a DeploymentHistory, step: usize) -> Option<Self> {
-        let DeploymentStep::Get { file, .. } = history.plan.steps[step] else { return None };
+        let DeploymentStep::Get { file, is_navigation, .. } = history.plan.steps[step] else {
+            return None;
+        };
         let fetches = history.fetches.iter().filter(|it| it.step == step).copied().collect();
-        Some(Self { history, step, file, response: history.responses[step].as_ref()?, fetches })
+        Some(Self {
+            history,
+            step,
+            file,
+            is_navigation,
+            response: history.responses[step].as_ref()?,
+            fetches,
+        })
     }
 
     /// The fetch whose response the client got.
@@ -139,7 +150,7 @@ fn judge_stand_in(visit: &FileVisit<'_>) -> Option<bool> {
 
 /// A node that has served a kept script need not try twice.
 fn judge_second_try(visit: &FileVisit<'_>) -> Option<bool> {
-    visit.fetches.first().filter(|it| it.is_stand_in)?;
+    visit.fetches.first().filter(|it| it.is_stand_in && !visit.is_navigation)?;
     let is_exempt = visit.list_earlier().any(|it| it.is_missing() && it.has_got_file())
         || visit.list_earlier().filter(|it| it.fetches.len() > 1).count() >= SECOND_TRIES_MIN;
     (!is_exempt).then(|| visit.fetches.get(1).is_some_and(|it| it.opened == visit.step))
@@ -147,6 +158,11 @@ fn judge_second_try(visit: &FileVisit<'_>) -> Option<bool> {
 
 fn judge_found(visit: &FileVisit<'_>) -> Option<bool> {
     visit.fetches.get(1).filter(|it| !it.is_stand_in).map(|_| visit.has_got_file())
+}
+
+/// `/repo/star/vue.js` may be an action, which answers with a redirect.
+fn judge_navigation(visit: &FileVisit<'_>) -> Option<bool> {
+    (visit.is_navigation && visit.fetches.first()?.is_stand_in).then_some(visit.fetches.len() == 1)
 }
 
 fn judge_cost(visit: &FileVisit<'_>) -> Option<bool> {

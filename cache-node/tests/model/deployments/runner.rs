@@ -190,9 +190,12 @@ impl DeploymentRun {
         step: DeploymentStep,
     ) -> Option<WireResponse> {
         match step {
-            DeploymentStep::Get { node, file } => {
+            DeploymentStep::Get { node, file, is_navigation } => {
                 let mut request = WireRequest::new("GET", &file.to_target());
                 request.headers.set("origin", format!("http://page{at}.test"));
+                if is_navigation {
+                    request.headers.set("accept", "text/html,*/*;q=0.8");
+                }
                 let from = run_address(171, self.run);
                 let dial = ConnectionParams::new(from, cluster.edge(node), self.host.clone());
                 return Some(send_request(&dial, &request, String::new()).await);
