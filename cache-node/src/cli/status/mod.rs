@@ -111,6 +111,7 @@ mod tests {
             target: AdminArgs { admin: "127.0.0.1:1".into(), admin_ca: None },
             json: false,
             watch: None,
+            fail_on: Vec::new(),
             timeout: Duration::from_secs(5),
         };
         let refused = run(&args).unwrap_err();
