@@ -45,7 +45,7 @@ pub async fn bench(
 ) -> Result<OverloadResults> {
     crate::http::raise_open_files();
     let servers =
-        if scenario.shoal_only { &[Server::Shoal][..] } else { &[Server::Shoal, Server::Nginx] };
+        if scenario.without_nginx { &[Server::Shoal][..] } else { &[Server::Shoal, Server::Nginx] };
     let mut results = OverloadResults::default();
     for load in &scenario.loads {
         for server in servers {

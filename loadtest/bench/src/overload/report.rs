@@ -46,7 +46,7 @@ pub struct OverloadScenario {
     pub scale: f64,
     /// Leave nginx out.
     #[arg(long)]
-    pub shoal_only: bool,
+    pub without_nginx: bool,
     /// The program `shoal`; by default the one beside this program, or on PATH.
     #[arg(long, value_name = "FILE")]
     pub shoal: Option<PathBuf>,
