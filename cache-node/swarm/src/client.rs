@@ -1,4 +1,4 @@
-//! Calls to other nodes: manifests, chunks, running fills, copies. Every chunk is verified here or
+//! Calls to other nodes: manifests, chunks and copies. Every chunk is verified here or
 //! by the caller before it is used.
 
 use std::collections::HashMap;
@@ -12,20 +12,15 @@ use parking_lot::Mutex;
 use shoal_proto::limits::{
     CHUNK_BYTES_MIN, INLINE_BODY_BYTES_MAX, MEMBERS_MAX, RPC_DEADLINE_MS, STREAM_IDLE_MS,
 };
+use shoal_proto::wire::v1;
 use shoal_proto::wire::v1::peer_client::PeerClient;
-use shoal_proto::wire::v1::{self, follow_event::Event};
-use shoal_proto::{
-    ChunkHash, ErrorKind, LeaseId, Manifest, NodeId, ObjectHead, ObjectId, ObjectKey, RpcError,
-};
+use shoal_proto::{ChunkHash, ErrorKind, Manifest, NodeId, ObjectId, ObjectKey, RpcError};
 use tokio::sync::Semaphore;
 
 use super::copy_request::CopyRequest;
 use super::lane::Lanes;
-use super::live::FillPiece;
-use super::members::{Follower, OtherFollowers};
 use super::sealed::{Sealer, Source};
 use super::skew::Skew;
-use super::swarm::ZonePosition;
 use crate::membership::Member;
 use crate::metrics::TransferMetrics;
 use crate::rpc::{Channel, Channels, MESSAGE_BYTES_MAX, with_deadline};
@@ -33,7 +28,7 @@ use crate::store::ChunkBuffer;
 use crate::store::Priority;
 
 /// Deadline of most calls.
-const DEADLINE: Duration = Duration::from_millis(RPC_DEADLINE_MS);
+pub(super) const DEADLINE: Duration = Duration::from_millis(RPC_DEADLINE_MS);
 /// Deadline of a request for a manifest, which may have several megabytes.
 const MANIFEST_DEADLINE: Duration = Duration::from_secs(10);
 /// Most requests for [`InlineBody::OneChunk`] at once; further bodies travel as chunks. Callers
@@ -76,36 +71,6 @@ pub struct ChunkTarget {
     pub object: Option<ObjectId>,
     /// The growth number, which identifies a growing object that has no id yet.
     pub growth: u64,
-}
-
-/// An event of a followed fill.
-#[derive(Clone, Debug)]
-pub enum FillEvent {
-    /// The response head; always the first event.
-    Head(Box<ObjectHead>),
-    /// A chunk that matches the hash sent with it. The data is empty if the chunk was sent in
-    /// pieces, or must be requested.
-    Chunk {
-        /// The chunk's index.
-        index: u32,
-        /// The chunk's hash.
-        hash: ChunkHash,
-        /// The chunk's data.
-        data: Bytes,
-    },
-    /// The next bytes of the chunk whose hash is not known yet.
-    Piece(FillPiece),
-    /// The other followers, and the number of the growing object.
-    Members {
-        /// The other followers.
-        others: OtherFollowers,
-        /// The number of the growing object.
-        growth: u64,
-    },
-    /// The end of the fill with the complete manifest.
-    Done(Box<Manifest>),
-    /// The fill has failed.
-    Failed(v1::follow_failed::Reason, String),
 }
 
 impl Peers {
@@ -302,58 +267,6 @@ impl Peers {
         with_deadline(DEADLINE, self.client(peer)?.availability(request)).await
     }
 
-    /// Follows a running fill. `copy` means that this node has no reader and only takes a copy. `user`
-    /// limits the wait for another user's response, unless it is 0.
-    ///
-    /// # Errors
-    /// When the peer does not answer. Later failures are reported on the stream.
-    pub async fn follow(
-        &self,
-        peer: &Member,
-        key: ObjectKey,
-        lease: LeaseId,
-        me: Follower,
-        copy: bool,
-        user: u64,
-    ) -> Result<BoxStream<'static, Result<FillEvent, RpcError>>, RpcError> {
-        let request = v1::FollowRequest {
-            lease_id: lease.0,
-            copy,
-            pieces: true,
-            user,
-            ..follow_request(key, me)
-        };
-        self.follow_as(peer, request).await
-    }
-
-    /// Streams the other nodes that fetch an object from the peer.
-    ///
-    /// # Errors
-    /// When the peer does not answer. Later failures are reported on the stream.
-    pub async fn members(
-        &self,
-        peer: &Member,
-        key: ObjectKey,
-        object: ObjectId,
-        me: Follower,
-    ) -> Result<BoxStream<'static, Result<FillEvent, RpcError>>, RpcError> {
-        let request = v1::FollowRequest { object_id: object.to_wire(), ..follow_request(key, me) };
-        self.follow_as(peer, request).await
-    }
-
-    async fn follow_as(
-        &self,
-        peer: &Member,
-        request: v1::FollowRequest,
-    ) -> Result<BoxStream<'static, Result<FillEvent, RpcError>>, RpcError> {
-        let mut client = self.client(peer)?;
-        let (mut skew, events) =
-            with_deadline(DEADLINE, Skew::measure(client.follow(request))).await?;
-        let peers = self.clone();
-        let peer = peer.clone();
-        Ok(events.map(move |event| read_event(event?, &mut skew, &peer, &peers)).boxed())
-    }
-
     /// Asks a peer to take a copy; returns true if it agrees.
     ///
     /// # Errors
@@ -428,63 +341,6 @@ fn limit_silence<T: Send + 'static>(
     })
 }
 
-fn follow_request(key: ObjectKey, me: Follower) -> v1::FollowRequest {
-    let key = key.to_wire();
-    let node_id = me.id.0;
-    let zone = me.zone;
-    v1::FollowRequest { key, node_id, zone, ..Default::default() }
-}
-
-fn read_event(
-    event: v1::FollowEvent,
-    skew: &mut Skew,
-    peer: &Member,
-    peers: &Peers,
-) -> Result<FillEvent, RpcError> {
-    match event.event {
-        Some(Event::Head(mut head)) => {
-            skew.convert(Some(&mut head));
-            Ok(FillEvent::Head(Box::new(ObjectHead::try_from(head)?)))
-        }
-        Some(Event::Chunk(chunk)) => {
-            let hash: ChunkHash = shoal_proto::wire::id_from("hash", &chunk.hash)?;
-            if !chunk.data.is_empty() && ChunkHash::from_chunk(&chunk.data) != hash {
-                peers.metrics.bad_chunks.inc();
-                return Err(corrupt(peer, "sent a chunk that does not match its hash"));
-            }
-            peers.received(peer, chunk.data.len() as u64);
-            Ok(FillEvent::Chunk { index: chunk.index, hash, data: chunk.data })
-        }
-        Some(Event::Piece(v1::FollowPiece { index, offset, hash, data })) => {
-            let hash: ChunkHash = shoal_proto::wire::id_from("hash", &hash)?;
-            if data.is_empty() || ChunkHash::from_chunk(&data) != hash {
-                peers.metrics.bad_chunks.inc();
-                return Err(corrupt(peer, "sent a piece that does not match its hash"));
-            }
-            peers.received(peer, data.len() as u64);
-            Ok(FillEvent::Piece(FillPiece { index, offset: offset as usize, data }))
-        }
-        Some(Event::Members(members)) => {
-            let nodes = members.node_ids.into_iter().map(NodeId).collect();
-            let number = members.place;
-            let of = members.places;
-            let place = (number < of).then_some(ZonePosition { number, total: of });
-            Ok(FillEvent::Members {
-                others: OtherFollowers { nodes, place },
-                growth: members.growth,
-            })
-        }
-        Some(Event::Done(done)) => {
-            let missing = || RpcError::new(ErrorKind::Bug, "the fill ended without a manifest");
-            let mut manifest = done.manifest.ok_or_else(missing)?;
-            skew.convert(manifest.head.as_mut());
-            Ok(FillEvent::Done(Box::new(Manifest::try_from(manifest)?)))
-        }
-        Some(Event::Failed(failed)) => Ok(FillEvent::Failed(failed.reason(), failed.message)),
-        None => Err(RpcError::new(ErrorKind::Bug, "a fill sent an empty message")),
-    }
-}
-
-fn corrupt(peer: &Member, what: &str) -> RpcError {
+pub(super) fn corrupt(peer: &Member, what: &str) -> RpcError {
     RpcError::new(ErrorKind::Corrupt, format!("{} {what}", peer.name))
 }

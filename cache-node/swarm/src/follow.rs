@@ -5,9 +5,12 @@
 //! Small objects, and slow responses of unknown length, are also sent in [`pieces`] while a chunk
 //! is incomplete. A larger object of known length is a download, which gains nothing from that.
 //!
+//! Both need [memory](MessageMemory) on both nodes. Without it, the follower gets only hashes.
+//!
 //! The object is [held](super::held) while a follower's stream is open. A swarm fetches chunks out of
 //! order, so the holes of an evicted object would cost dozens of requests to the origin.
 
+mod client;
 mod pieces;
 
 use std::sync::Arc;
@@ -16,16 +19,19 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::stream::BoxStream;
+use shoal_base::memory::{MemoryBudget, MemoryUse, sizes};
 use shoal_proto::limits::STREAM_IDLE_MS;
 use shoal_proto::wire::v1::{self, follow_event::Event, follow_failed::Reason};
 use shoal_proto::{ChunkHash, LeaseId, Manifest, ObjectKey};
 use tokio::sync::mpsc;
 use tonic::Status;
 
+pub use self::client::{FillEvent, FollowOptions};
 use self::pieces::PieceSchedule;
 use super::held::HeldObject;
 use super::live::{Live, LiveEnd};
 use super::members::{OtherFollowers, SwarmMembership};
+use super::message_memory::MessageMemory;
 use super::produce::produce;
 use super::registry::Fills;
 use super::server::store_error;
@@ -60,6 +66,10 @@ pub(super) struct FollowerNeeds {
     pub(super) pieces: bool,
     /// The user for whom the follower waits; 0 if it waits for any user's fill.
     pub(super) user: u64,
+    /// The follower can request the chunks of a small object, unlike members of earlier versions.
+    pub(super) may_omit_data: bool,
+    /// The follower has no memory for data.
+    pub(super) omit_data: bool,
 }
 
 enum FollowSource {
@@ -75,6 +85,10 @@ struct FollowerStream {
     /// `None` if the follower gets no pieces.
     schedule: Option<PieceSchedule>,
     limit: Arc<UploadLimit>,
+    budget: MemoryBudget,
+    omits_data: bool,
+    /// Lasts as long as the stream, whose buffers do not shrink.
+    inline: Option<MessageMemory>,
 }
 
 /// Decides whether a follower without new hashes is told that the fill still works.
@@ -121,9 +135,19 @@ pub(super) fn stream(
     limit: Arc<UploadLimit>,
 ) -> BoxStream<'static, Message> {
     produce(|messages| async move {
-        let started = clock::monotonic();
-        let mut follower =
-            FollowerStream { messages, membership, growth: 0, started, schedule: None, limit };
+        let budget = store.memory_budget().clone();
+        let _share = budget.charge(MemoryUse::Fetches, sizes::FOLLOWER_BYTES);
+        let mut follower = FollowerStream {
+            messages,
+            membership,
+            growth: 0,
+            started: clock::monotonic(),
+            schedule: None,
+            limit,
+            budget,
+            omits_data: false,
+            inline: None,
+        };
         let ended = match find {
             FollowTarget::Stored(_held) => {
                 follower.send_members().await;
@@ -216,14 +240,21 @@ impl FollowerStream {
             }
         };
         let chunks = head.length.map(|length| length.div_ceil(u64::from(head.chunk_size)));
-        let whole = chunks.is_some_and(|chunks| chunks <= FOLLOWED_WHOLE_CHUNKS);
+        let is_small = chunks.is_some_and(|chunks| chunks <= FOLLOWED_WHOLE_CHUNKS);
+        // A node that only copies an object of unknown length opens a new follow stream when it
+        // gains a reader.
+        let is_live = needs.pieces && !needs.copy && head.length.is_none();
+        if is_small || is_live {
+            self.inline = MessageMemory::take_for_stream(&self.budget, head, needs.may_omit_data)
+                .filter(|_| !needs.omit_data);
+        }
+        self.omits_data = self.inline.is_none();
+        let whole = is_small && !self.omits_data;
         self.send(Event::Head(head.into())).await;
         self.send_members().await;
         let (manifest, stored) = match &source {
             FollowSource::Growing(live) => {
-                // A node that only copies an object of unknown length opens a new follow stream when it
-                // gains a reader.
-                let is_live = needs.pieces && !needs.copy && live.head().length.is_none();
+                let is_live = is_live && !self.omits_data;
                 let permit = is_live.then(|| live.admit_direct_follower()).flatten();
                 self.schedule = match permit {
                     Some(_) => Some(PieceSchedule::paced()),
@@ -358,8 +389,9 @@ impl FollowerStream {
         let OtherFollowers { nodes, place } = self.membership.others();
         let node_ids = nodes.into_iter().map(|id| id.0).collect();
         let (place, places) = place.map_or((0, 0), |place| (place.number, place.total));
-        let growth = self.growth;
-        self.send(Event::Members(v1::FollowMembers { node_ids, growth, place, places })).await;
+        let Self { growth, omits_data, .. } = *self;
+        let members = v1::FollowMembers { node_ids, growth, place, places, omits_data };
+        self.send(Event::Members(members)).await;
     }
 
     async fn send_chunk(&self, index: u32, hash: ChunkHash, data: Bytes) {

@@ -21,7 +21,8 @@ use tokio::sync::{mpsc, watch};
 
 use self::arrivals::ChunkArrival;
 use self::calls::{listen, receive};
-use super::client::{ChunkTarget, FillEvent, Peers};
+use super::client::{ChunkTarget, Peers};
+use super::follow::FillEvent;
 use super::live::{ChunkWriter, Live};
 use super::members::{Follower, OtherFollowers, zone};
 use super::pace::Pace;

@@ -12,6 +12,7 @@
 //! | `lane` | chunks in our own frames, if both sides support them |
 //! | `slots`, `upload_limit` | limit the number and the rate of uploads |
 //! | `follow`, `availability` | the event streams between the members of a swarm |
+//! | `message_memory` | the memory for bodies inside messages |
 //! | `produce` | streams that are written as ordinary code |
 //! | `source` | the object from which chunks are served |
 //! | `held` | the objects that running transfers read, also after a purge |
@@ -34,6 +35,7 @@ mod lane;
 mod live;
 mod loans;
 mod members;
+mod message_memory;
 mod pace;
 mod produce;
 mod promised;
@@ -50,15 +52,16 @@ mod upload_limit;
 use shoal_base::{clock, membership, metrics, rpc, tasks, tls, trace};
 use shoal_store as store;
 
-pub use client::{ChunkTarget, FillEvent, InlineBody, Peers};
+pub use client::{ChunkTarget, InlineBody, Peers};
 pub use copy_request::{CopyRequest, decode_priority, encode_priority};
 pub use exchange::{ExchangeClient, ExchangeService, ObjectOwner, SmallObject};
-pub use follow::FOLLOWED_WHOLE_CHUNKS;
+pub use follow::{FOLLOWED_WHOLE_CHUNKS, FillEvent, FollowOptions};
 pub use gather::{FillEventStream, GatherError, Gatherer};
 pub use lane::{LaneService, Lanes};
 pub use live::{BodyWriter, FillPiece, Live, LiveEnd, LiveProgress, ReaderGuard};
 pub use loans::{LentObjects, Loan};
 pub use members::{Follower, OtherFollowers};
+pub use message_memory::MessageMemory;
 pub use pace::Pace;
 pub use promised::{CopyRoom, PromisedRoom};
 pub use registry::{FillEntry, FillState, Fills};

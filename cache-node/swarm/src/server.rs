@@ -326,8 +326,13 @@ impl Peer for PeerService {
         let membership =
             self.swarms.join(key, Follower { id: NodeId(request.node_id), zone: request.zone });
         let find = if request.object_id.is_empty() {
-            let needs =
-                FollowerNeeds { copy: request.copy, pieces: request.pieces, user: request.user };
+            let needs = FollowerNeeds {
+                copy: request.copy,
+                pieces: request.pieces,
+                user: request.user,
+                may_omit_data: request.may_omit_data,
+                omit_data: request.omit_data,
+            };
             FollowTarget::Fill { key, lease: LeaseId(request.lease_id), needs }
         } else {
             let stored = self.stored(key, id_from("object_id", &request.object_id)?).await?;

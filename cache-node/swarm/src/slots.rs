@@ -144,24 +144,24 @@ impl UploadSlots {
     }
 }
 
-/// The slots of chunks that are part of a response body.
+/// The slots of chunks that are part of a response body, or the memory of its message.
 #[derive(Clone, Default)]
-pub(super) struct PendingSlots(Arc<Mutex<Vec<UploadSlot>>>);
+pub(super) struct PendingSlots(Arc<Mutex<Vec<Box<dyn Send>>>>);
 
 impl PendingSlots {
     /// Assigns a slot to the next chunk of the body.
-    pub(super) fn push(&self, slot: UploadSlot) {
-        self.0.lock().push(slot);
+    pub(super) fn push(&self, slot: impl Send + 'static) {
+        self.0.lock().push(Box::new(slot));
     }
 }
 
 /// Data that holds slots until it was sent.
 struct BytesWithSlots {
     bytes: Bytes,
-    _slots: Vec<UploadSlot>,
+    _slots: Vec<Box<dyn Send>>,
 }
 
-/// Wraps the peer service, so that response bodies hold their upload slots.
+/// Wraps a service, so that response bodies hold their upload slots.
 #[derive(Clone)]
 pub struct SlotHoldingService<S>(pub(super) S);
 

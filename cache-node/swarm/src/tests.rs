@@ -29,7 +29,7 @@ use tower_service::Service;
 
 use super::slots::SlotHoldingService;
 use super::{CopyQueues, FillEvent, Fills, Follower, GatherError, Gatherer, LiveEnd};
-use super::{InlineBody, LaneService, Lanes, Live, PeerService, Peers, Sealer};
+use super::{FollowOptions, InlineBody, LaneService, Lanes, Live, PeerService, Peers, Sealer};
 use crate::membership::{ClusterView, Member};
 use crate::metrics::{Metrics, StoreMetrics, TransferMetrics};
 use crate::rpc::{self, Channels};
@@ -289,11 +289,13 @@ fn follower(node: &TestPeer) -> Follower {
 async fn follows(taker: TestPeer, filler: Member, others: Vec<Member>) -> TestPeer {
     let me = follower(&taker);
     let others = others.iter().collect::<Vec<_>>();
-    let events = taker.peers.follow(&filler, KEY, LeaseId(77), me, false, 0).await.unwrap();
+    let events =
+        taker.peers.follow(&filler, KEY, LeaseId(77), me, FollowOptions::default()).await.unwrap();
     let mut events = events.boxed();
     let head_sent = events.next().await.unwrap().unwrap();
     assert!(matches!(head_sent, FillEvent::Head(got) if *got == head(Some(LENGTH))));
-    let FillEvent::Members { growth, others: mates } = events.next().await.unwrap().unwrap() else {
+    let FillEvent::Members { growth, others: mates, .. } = events.next().await.unwrap().unwrap()
+    else {
         panic!()
     };
     let live = taker.begin(Some(LENGTH), None).await;
@@ -429,7 +431,7 @@ async fn failed_follow_reports_its_reason() {
     let reason = async |lease: u64| {
         let events = taker
             .peers
-            .follow(&filler.me, KEY, LeaseId(lease), follower(&taker), false, 0)
+            .follow(&filler.me, KEY, LeaseId(lease), follower(&taker), FollowOptions::default())
             .await
             .unwrap();
         let mut events = std::pin::pin!(events);
@@ -449,7 +451,10 @@ async fn failed_follow_reports_its_reason() {
     let manifest = filler.hold(&body(900)).await;
     assert_eq!(reason(1).await, Reason::Gone, "the fill was to replace what is stored");
     filler.fills.record_grown(KEY, 1, manifest.object_id());
-    let late = taker.peers.follow(&filler.me, KEY, LeaseId(1), follower(&taker), false, 0).await;
+    let late = taker
+        .peers
+        .follow(&filler.me, KEY, LeaseId(1), follower(&taker), FollowOptions::default())
+        .await;
     let first = late.unwrap().next().await.unwrap().unwrap();
     assert!(matches!(first, FillEvent::Head(_)), "the fill led to it: {first:?}");
 }
@@ -463,7 +468,9 @@ async fn failed_fill_is_reported_to_its_followers() {
     let live = filler.begin(None, Some(LeaseId(5))).await;
     entry.live(live.clone());
     put(&live, &body(LENGTH), 0..2).await;
-    let follow = || taker.peers.follow(&filler.me, KEY, LeaseId(5), follower(&taker), false, 0);
+    let follow = || {
+        taker.peers.follow(&filler.me, KEY, LeaseId(5), follower(&taker), FollowOptions::default())
+    };
     let mut events = follow().await.unwrap();
     assert!(matches!(events.next().await, Some(Ok(FillEvent::Head(_)))));
     live.fail("the origin closed early");
@@ -480,8 +487,11 @@ async fn failed_fill_is_reported_to_its_followers() {
 async fn chunk_that_does_not_match_its_hash_is_refused() {
     let node = node(1).await;
     let liar = liar(TestTransport::Grpc, Bytes::new(), PeerLie::Flipped, &node.tasks).await;
-    let events =
-        node.peers.follow(&liar, KEY, LeaseId(1), follower(&node), false, 0).await.unwrap();
+    let events = node
+        .peers
+        .follow(&liar, KEY, LeaseId(1), follower(&node), FollowOptions::default())
+        .await
+        .unwrap();
     let seen: Vec<_> = events.collect().await;
     assert!(matches!(&seen[0], Err(error) if error.kind == shoal_proto::ErrorKind::Corrupt));
     assert_eq!(node.metrics.bad_chunks.get(), 1);

@@ -31,11 +31,18 @@ struct SmallNode {
 
 impl SmallNode {
     fn start() -> Self {
+        Self::start_among(1, "96MiB")
+    }
+
+    /// The first of several nodes, with another limit.
+    fn start_among(nodes: usize, limit: &str) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let origin = Origin::start(&[]);
-        let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, 1);
+        let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, nodes);
         let cluster = setup.flags(&["--store-memory", "2MiB"]).start();
-        let process = cluster.restart_with("node-0", "node", "memory_limit = \"96MiB\"");
+        cluster.add_config_line("node-0", "cluster", "copies = 1");
+        let process =
+            cluster.restart_with("node-0", "node", &format!("memory_limit = \"{limit}\""));
         Self { process, cluster, origin, _folder: folder }
     }
 
@@ -61,6 +68,14 @@ impl SmallNode {
         )
     }
 
+    /// Sends a `GET` to any node.
+    fn request_at(&self, address: &str, target: &str) -> TcpStream {
+        let mut stream = TcpStream::connect(address).unwrap();
+        stream.set_read_timeout(Some(DEADLINE)).unwrap();
+        write!(stream, "GET {target} HTTP/1.1\r\nHost: {}\r\n\r\n", self.address()).unwrap();
+        stream
+    }
+
     /// The unsent bytes in the node's sockets.
     fn count_unsent_bytes(&self) -> u64 {
         let files = fs::read_dir(format!("/proc/{}/fd", self.process.pid())).unwrap();
@@ -72,11 +87,15 @@ impl SmallNode {
         own.map(|row| u64::from_str_radix(&row[4][..8], 16).unwrap()).sum()
     }
 
-    fn measure_used_bytes(&self) -> u64 {
+    /// A size in the kernel's status of the process.
+    fn read_status_bytes(&self, name: &str) -> u64 {
         let status = fs::read_to_string(format!("/proc/{}/status", self.process.pid())).unwrap();
-        let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
+        let line = status.lines().find_map(|line| line.strip_prefix(name)).unwrap();
         line.trim().trim_end_matches(" kB").parse::<u64>().unwrap() * 1024
-            + self.count_unsent_bytes()
+    }
+
+    fn measure_used_bytes(&self) -> u64 {
+        self.read_status_bytes("RssAnon:") + self.count_unsent_bytes()
     }
 
     /// Waits until the node has stopped sending, for longer than its gauges take to follow.
@@ -169,6 +188,66 @@ fn no_uncached_transfer_bypasses_the_budget() {
     node.check_kind("uncached responses", HOT, || each(&|_| node.request("GET", PASSED, "")));
     node.check_kind("uncached streams", HOT, || node.open_streams(PASSED));
     node.check_kind("uploads", HOT, || (0..CLIENTS / 4).map(|_| node.upload()).collect());
+}
+
+#[test]
+fn followed_fills_do_not_bypass_the_budget() {
+    const FILLS: usize = 200;
+    let _turn = wide_turn();
+    let node = SmallNode::start_among(2, "256MiB");
+    let filler = node.cluster.edge_url(1).strip_prefix("http://").unwrap();
+    let start_fill = |target: &str| {
+        let mut client = node.request_at(filler, target);
+        client.read_exact(&mut [0; 12]).unwrap();
+        client
+    };
+    let before = node.measure_used_bytes();
+    let follow = |fill| {
+        let target = format!("/o/1000000/followed-{fill}?stall-at=780000&stall-ms=120000");
+        let first = start_fill(&target);
+        let mut second = node.request("GET", &target, "");
+        second.read_exact(&mut vec![0; 500_000]).unwrap();
+        (first, second)
+    };
+    let _clients: Vec<_> = (0..FILLS).map(follow).collect();
+    node.wait_until_stalled();
+    let grown = node.measure_used_bytes().saturating_sub(before);
+    let held = node.read_metric("shoal_memory_held_bytes");
+    println!("followers: {} KiB counted, {} KiB used", held >> 10, grown >> 10);
+    assert!(grown <= held + OTHER_BYTES, "followers use {grown} bytes, but count as {held}");
+
+    // No memory is spare now, so these are followed chunk by chunk.
+    for query in ["", "&no-length=1"] {
+        let target = format!("/o/900000/late?stall-at=300000&stall-ms=500{query}");
+        let _first = start_fill(&target);
+        let body = node.cluster.edge(0).get(&target).unwrap().body;
+        assert_eq!(node.origin.requests_for(&target), 1, "{target}");
+        assert!(body == node.origin.body(&target), "{target}");
+    }
+    assert_eq!(node.read_metric("shoal_overload_refusals_total"), 0);
+}
+
+#[test]
+fn exchanges_of_small_objects_do_not_bypass_the_budget() {
+    let _turn = wide_turn();
+    let node = SmallNode::start_among(2, "96MiB");
+    let _other = node.cluster.restart_with("node-1", "cluster", "copies = 1");
+    let before = node.read_status_bytes("VmHWM:");
+    for (filler, reader) in [(0, 1), (1, 0)] {
+        let targets = (0..200).map(|object| format!("/o/1000000/small-{filler}-{object}"));
+        let targets: Vec<_> = targets.collect();
+        for target in &targets {
+            node.cluster.edge(filler).get(target).unwrap();
+        }
+        let address = node.cluster.edge_url(reader).strip_prefix("http://").unwrap();
+        let clients: Vec<_> = targets.iter().map(|it| node.request_at(address, it)).collect();
+        for mut client in clients {
+            client.read_exact(&mut [0; 12]).unwrap();
+        }
+        let grown = node.read_status_bytes("VmHWM:") - before;
+        println!("reads at node {reader}: {} KiB used", grown >> 10);
+        assert!(grown <= 24 * MIB + 2 * OTHER_BYTES, "reads at node {reader} use {grown} bytes");
+    }
 }
 
 #[test]

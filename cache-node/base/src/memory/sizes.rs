@@ -27,6 +27,8 @@ pub const WAITING_BYTES: u64 = 8 * KIB;
 pub const UPLOAD_BYTES: u64 = 512 * KIB;
 /// A flight, also while it waits for a source.
 pub const FLIGHT_BYTES: u64 = 32 * KIB;
+/// The stream to a node that follows a fill, without its data.
+pub const FOLLOWER_BYTES: u64 = 24 * KIB;
 /// An open request to an origin, without the body of its response.
 pub const FETCH_BYTES: u64 = 32 * KIB;
 /// The most that this body adds: the receive buffers, and the bytes that wait for the disk.

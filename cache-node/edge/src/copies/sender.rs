@@ -7,7 +7,9 @@ use shoal_http::caching::serve::is_ever_fresh;
 use shoal_proto::limits::SMALL_OBJECT_BYTES_MAX;
 use shoal_proto::wire::v1::ExchangeKind;
 use shoal_proto::{ErrorKind, NodeId, ObjectHead, ObjectId, ObjectKey};
-use shoal_swarm::{CopyRequest, ExchangeClient, Peers, SmallObject, encode_priority};
+use shoal_swarm::{
+    CopyRequest, ExchangeClient, MessageMemory, Peers, SmallObject, encode_priority,
+};
 
 use super::plan::{CopyGoal, CopyPlan, CopyTarget, plan_copies};
 use super::queue::OfferQueue;
@@ -168,10 +170,14 @@ impl CopySender {
         self.exchange.store(node, object, ExchangeKind::Copy).await == Ok(true)
     }
 
-    /// Reads an object for another node, if it is small and this node can vouch for it.
+    /// Reads an object for another node, if it is small, and this node can vouch for it and has the memory.
     pub(crate) async fn pack(&self, stored: &StoredObject) -> Option<SmallObject> {
         let object = self.pack_manifest(stored)?;
-        Some(SmallObject { chunks: stored.read_all_chunks().await.ok()?, ..object })
+        let memory = MessageMemory::take_for_exchange(
+            self.store.memory_budget(),
+            stored.manifest().length(),
+        )?;
+        Some(SmallObject { chunks: stored.read_all_chunks().await.ok()?, memory, ..object })
     }
 
     /// Like [`CopySender::pack`], without the body.
@@ -180,7 +186,8 @@ impl CopySender {
         let checked_position =
             self.directory.fences(|fences| fences.vouch_for(&manifest.head().into()))?;
         let may_send = is_sent_inline(manifest.head()) && self.directory.knows_all_purges();
-        may_send.then_some(SmallObject { manifest, chunks: Vec::new(), checked_position })
+        let memory = MessageMemory::default();
+        may_send.then_some(SmallObject { manifest, chunks: Vec::new(), checked_position, memory })
     }
 
     fn select_targets(&self, key: &ObjectKey, copies: usize) -> Vec<(Member, Priority)> {

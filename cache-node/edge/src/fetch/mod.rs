@@ -197,7 +197,12 @@ impl Fetcher {
         parts.origin = parts.origin.with_purges(Arc::new(find));
         let me = parts.directory.node_id();
         let view = parts.directory.watch_view();
-        let exchange = Arc::new(ExchangeClient::new(parts.peers.clone(), me, view.clone()));
+        let exchange = Arc::new(ExchangeClient::new(
+            parts.peers.clone(),
+            me,
+            view.clone(),
+            parts.store.memory_budget().clone(),
+        ));
         let copies = CopySender::new(
             Arc::clone(&parts.store),
             Arc::clone(&parts.directory),

@@ -16,10 +16,16 @@ use super::gate::commit::NewObject;
 use super::heap::on_heap;
 use super::sources::failure::is_failure;
 use super::{Fetcher, FetcherState};
+use crate::memory::MemoryBudget;
 use crate::store::Priority;
 
 impl ObjectOwner for Fetcher {
-    fn read_small(&self, key: ObjectKey, kind: ExchangeKind) -> BoxFuture<'_, Option<SmallObject>> {
+    fn read_small(
+        &self,
+        key: ObjectKey,
+        kind: ExchangeKind,
+        bytes_max: u64,
+    ) -> BoxFuture<'_, Option<SmallObject>> {
         let read = async move {
             let inner = &self.inner;
             let stored = if kind == ExchangeKind::Relay {
@@ -29,9 +35,13 @@ impl ObjectOwner for Fetcher {
                 // invalidate an object whose owner was lost.
                 inner.store.get(&key).await.filter(|it| !it.is_borrowed())
             };
-            inner.copies.pack(&*stored?).await
+            inner.copies.pack(&*stored.filter(|it| it.manifest().length() <= bytes_max)?).await
         };
         read.boxed()
+    }
+
+    fn memory_budget(&self) -> &MemoryBudget {
+        self.inner.store.memory_budget()
     }
 
     fn count_uses(&self, key: &ObjectKey, count: u32) -> bool {

@@ -8,6 +8,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use shoal_base::memory::MemoryBudget;
+use shoal_proto::limits::INLINE_BODY_BYTES_MAX;
 use shoal_proto::wire::v1::owner_client::OwnerClient;
 use shoal_proto::wire::v1::{BorrowedUses, ExchangeKind, ExchangeReply, ExchangeRequest};
 use shoal_proto::{ErrorKind, Manifest, NodeId, ObjectKey, RpcError};
@@ -18,7 +20,7 @@ use super::{MESSAGE_BYTES_MAX, SmallObject, read_message, write_message};
 use crate::membership::{ClusterView, Member};
 use crate::rpc::{LaneConnector, LaneEnd, OBJECT_LANE};
 use crate::skew::Skew;
-use crate::{Peers, clock, trace};
+use crate::{MessageMemory, Peers, clock, trace};
 
 /// How long a read may take per hop.
 const READ_DEADLINE: Duration = Duration::from_millis(500);
@@ -53,14 +55,20 @@ pub struct ExchangeClient {
     connector: Option<LaneConnector>,
     view: watch::Receiver<ClusterView>,
     nodes: Mutex<HashMap<NodeId, NodeLanes>>,
+    budget: MemoryBudget,
 }
 
 impl ExchangeClient {
     /// Creates the client of node `me`.
-    pub fn new(peers: Peers, me: NodeId, view: watch::Receiver<ClusterView>) -> Self {
+    pub fn new(
+        peers: Peers,
+        me: NodeId,
+        view: watch::Receiver<ClusterView>,
+        budget: MemoryBudget,
+    ) -> Self {
         let connector =
             LaneConnector::new(peers.channels.security()).map(|it| it.with_protocol(OBJECT_LANE));
-        Self { peers, me, connector, view, nodes: Mutex::default() }
+        Self { peers, me, connector, view, nodes: Mutex::default(), budget }
     }
 
     /// Whether calls to a node are tried now.
@@ -69,7 +77,8 @@ impl ExchangeClient {
         paused_until.is_none_or(|until| until <= clock::monotonic())
     }
 
-    /// Reads a key's object, fresh or stale; `None` if the node has no small one.
+    /// Reads a key's object, fresh or stale; `None` if the node has no small one, or if either node
+    /// lacks the memory for it.
     ///
     /// # Errors
     /// When the node is not available, or sends wrong data.
@@ -79,12 +88,13 @@ impl ExchangeClient {
         key: ObjectKey,
         kind: ExchangeKind,
     ) -> Result<Option<SmallObject>, RpcError> {
+        let promised = MessageMemory::take_for_any_reply(&self.budget);
         let request = ExchangeRequest {
             kind: kind.into(),
             key: key.to_wire(),
-            object: None,
             node_id: self.me.0,
-            uses: Vec::new(),
+            body_bytes_max: if promised.is_some() { 0 } else { INLINE_BODY_BYTES_MAX },
+            ..Default::default()
         };
         let hops = 1 + u32::from(kind == ExchangeKind::Relay);
         let asked_ms = clock::unix_ms();
@@ -98,7 +108,8 @@ impl ExchangeClient {
             self.pause(node, error);
         })?;
         self.peers.received(node, object.count_bytes());
-        Ok(Some(object).filter(SmallObject::has_body))
+        let memory = MessageMemory::charge_body(&self.budget, object.count_bytes());
+        Ok(Some(SmallObject { memory, ..object }).filter(SmallObject::has_body))
     }
 
     /// Offers an object; returns whether the node has it on disk now.
@@ -113,12 +124,13 @@ impl ExchangeClient {
     ) -> Result<bool, RpcError> {
         let key = object.manifest.head().key.to_wire();
         let bytes = object.count_bytes();
+        let _memory = object.memory.clone();
         let request = ExchangeRequest {
             kind: kind.into(),
             key,
             object: Some(object.into_wire()),
             node_id: self.me.0,
-            uses: Vec::new(),
+            ..Default::default()
         };
         let reply = self.call(node, request, STORE_DEADLINE).await?;
         self.peers.metrics().bytes_out.inc_by(bytes);
@@ -131,7 +143,8 @@ impl ExchangeClient {
         let has_same_version =
             self.view.borrow().member(self.me).is_some_and(|me| me.version == node.version);
         if has_same_version && manifest.chunk_count() <= RENEWED_CHUNKS_MAX {
-            let object = SmallObject { manifest, chunks: Vec::new(), checked_position };
+            let memory = MessageMemory::default();
+            let object = SmallObject { manifest, chunks: Vec::new(), checked_position, memory };
             drop(self.store(node, object, ExchangeKind::Copy).await);
         }
     }

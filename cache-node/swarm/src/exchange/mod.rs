@@ -27,7 +27,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 pub use client::ExchangeClient;
 pub use server::{ExchangeService, ObjectOwner};
 
-use crate::clock;
+use crate::{MessageMemory, clock};
 
 /// Longest message, in bytes: a body, and a head with all its labels.
 const MESSAGE_BYTES_MAX: usize = SMALL_OBJECT_BYTES_MAX as usize + 256 * 1024;
@@ -41,6 +41,8 @@ pub struct SmallObject {
     pub chunks: Vec<Bytes>,
     /// The sender knows that no fence up to this position covers the object.
     pub checked_position: u64,
+    /// Counts the body while it is sent, or until it is stored.
+    pub memory: MessageMemory,
 }
 
 impl SmallObject {
@@ -54,7 +56,7 @@ impl SmallObject {
     }
 
     fn into_wire(self) -> v1::SmallObject {
-        let Self { manifest, chunks, checked_position } = self;
+        let Self { manifest, chunks, checked_position, .. } = self;
         v1::SmallObject {
             manifest: Some((&*manifest).into()),
             chunks,
@@ -80,7 +82,7 @@ impl SmallObject {
                 "a small object does not match its key or manifest",
             ));
         }
-        Ok(Self { manifest, chunks, checked_position })
+        Ok(Self { manifest, chunks, checked_position, memory: MessageMemory::default() })
     }
 }
 
@@ -135,7 +137,9 @@ mod tests {
             labels: Labels::default(),
         };
         let manifest = Manifest::new(head, 4, vec![ChunkHash::from_chunk(b"body")]).unwrap().into();
-        SmallObject { manifest, chunks: vec!["body".into()], checked_position: 7 }.into_wire()
+        let memory = MessageMemory::default();
+        SmallObject { manifest, chunks: vec!["body".into()], checked_position: 7, memory }
+            .into_wire()
     }
 
     #[test]

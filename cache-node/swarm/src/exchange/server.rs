@@ -1,11 +1,13 @@
 //! The called side of exchanges, on lanes and by gRPC.
 
 use std::io;
+use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use shoal_base::memory::MemoryBudget;
 use shoal_proto::wire::id_from;
 use shoal_proto::wire::v1::owner_server::{Owner, OwnerServer};
 use shoal_proto::wire::v1::{ExchangeKind, ExchangeReply, ExchangeRequest};
@@ -18,7 +20,8 @@ use super::{MESSAGE_BYTES_MAX, SmallObject, read_message, write_message};
 use crate::membership::ClusterView;
 use crate::rpc::{LANE, Lane, OBJECT_LANE, ServesLanes};
 use crate::skew::Skew;
-use crate::{LaneService, Peers, clock};
+use crate::slots::{PendingSlots, SlotHoldingService};
+use crate::{LaneService, MessageMemory, Peers, clock};
 
 /// A lane is closed after this long without a complete call.
 pub(super) const LANE_IDLE_MAX: Duration = Duration::from_secs(45);
@@ -27,8 +30,16 @@ const CALLS_MAX: usize = 64;
 
 /// The part of a node that knows which objects are current.
 pub trait ObjectOwner: Send + Sync + 'static {
-    /// Returns the key's object, if it is small and no purge covers it.
-    fn read_small(&self, key: ObjectKey, kind: ExchangeKind) -> BoxFuture<'_, Option<SmallObject>>;
+    /// Returns the key's object, if it is small, has at most `bytes_max`, and no purge covers it.
+    fn read_small(
+        &self,
+        key: ObjectKey,
+        kind: ExchangeKind,
+        bytes_max: u64,
+    ) -> BoxFuture<'_, Option<SmallObject>>;
+
+    /// The node's budget for the memory of transfers.
+    fn memory_budget(&self) -> &MemoryBudget;
 
     /// Counts another node's uses of a key's object; returns whether it is on disk.
     fn count_uses(&self, key: &ObjectKey, count: u32) -> bool;
@@ -65,11 +76,18 @@ impl ExchangeService {
     }
 
     /// The gRPC service.
-    pub fn to_server(&self) -> OwnerServer<Self> {
-        OwnerServer::new(self.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
+    pub fn to_server(&self) -> SlotHoldingService<OwnerServer<Self>> {
+        SlotHoldingService(
+            OwnerServer::new(self.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX),
+        )
     }
 
-    async fn answer(&self, request: ExchangeRequest) -> Result<ExchangeReply, RpcError> {
+    /// `held` gets the memory of the reply, which the caller keeps until that is sent.
+    async fn answer(
+        &self,
+        request: ExchangeRequest,
+        held: &mut MessageMemory,
+    ) -> Result<ExchangeReply, RpcError> {
         if request.kind() == ExchangeKind::Uses {
             let mut reply = ExchangeReply::default();
             for uses in &request.uses {
@@ -83,10 +101,19 @@ impl ExchangeService {
         let kind = request.kind();
         let metrics = self.peers.metrics();
         let now_ms = clock::unix_ms();
+        let chunks = request.object.iter().flat_map(|object| &object.chunks);
+        let body_bytes = chunks.map(|chunk| chunk.len() as u64).sum();
+        let Some(memory) = MessageMemory::take_for_exchange(self.owner.memory_budget(), body_bytes)
+        else {
+            return Ok(ExchangeReply::default());
+        };
         // Relays take no permit: two nodes that relay reads to each other could deadlock.
         let _permit = self.calls.acquire_many(u32::from(kind != ExchangeKind::Relay)).await;
         let Some(wire) = request.object else {
-            let object = self.owner.read_small(key, kind).await;
+            let bytes_max =
+                NonZeroU32::new(request.body_bytes_max).map_or(u64::MAX, |it| it.get().into());
+            let object = self.owner.read_small(key, kind, bytes_max).await;
+            *held = object.as_ref().map(|it| it.memory.clone()).unwrap_or_default();
             metrics.bytes_out.inc_by(object.as_ref().map_or(0, SmallObject::count_bytes));
             return Ok(ExchangeReply {
                 object: object.map(SmallObject::into_wire),
@@ -103,13 +130,14 @@ impl ExchangeService {
             self.peers.received(caller, object.count_bytes());
         }
         Ok(ExchangeReply {
-            is_stored: self.owner.store_small(object, kind).await,
+            is_stored: self.owner.store_small(SmallObject { memory, ..object }, kind).await,
             ..Default::default()
         })
     }
 
     async fn answer_next(&self, lane: &mut Lane) -> io::Result<()> {
-        let reply = self.answer(read_message(&mut lane.stream).await?).await;
+        let mut held = MessageMemory::default();
+        let reply = self.answer(read_message(&mut lane.stream).await?, &mut held).await;
         let reply =
             reply.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error.message))?;
         write_message(&mut lane.stream, &reply).await
@@ -147,6 +175,11 @@ impl Owner for ExchangeService {
         &self,
         request: Request<ExchangeRequest>,
     ) -> Result<Response<ExchangeReply>, Status> {
-        Ok(Response::new(self.answer(request.into_inner()).await?))
+        let mut held = MessageMemory::default();
+        let mut response = Response::new(self.answer(request.into_inner(), &mut held).await?);
+        let pending = PendingSlots::default();
+        pending.push(held);
+        response.extensions_mut().insert(pending);
+        Ok(response)
     }
 }

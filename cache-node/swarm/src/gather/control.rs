@@ -5,7 +5,7 @@ use bytes::Bytes;
 use shoal_proto::ChunkHash;
 
 use super::{GatherError, GatherRun};
-use crate::client::FillEvent;
+use crate::follow::FillEvent;
 
 impl GatherRun<'_> {
     pub(super) async fn on_control(&mut self, event: FillEvent) -> Result<(), GatherError> {

@@ -35,7 +35,10 @@ async fn an_object_stays_while_a_follower_lags_behind_its_fill() {
     let live = filler.begin(Some(LENGTH), Some(lease)).await;
     entry.begin(Some(lease));
     entry.live(live.clone());
-    let events = taker.peers.follow(&filler.me, KEY, lease, follower(&taker), false, 0).await;
+    let events = taker
+        .peers
+        .follow(&filler.me, KEY, lease, follower(&taker), FollowOptions::default())
+        .await;
     let mut events = events.unwrap().boxed();
     events.next().await.unwrap().unwrap();
     put(&live, &body(LENGTH), 0..usize::MAX).await;
@@ -73,7 +76,10 @@ async fn a_follower_finishes_although_its_object_is_purged_and_filled_again() {
     filler.fills.register_growing(&live);
     entry.begin(Some(lease));
     entry.live(live.clone());
-    let events = taker.peers.follow(&filler.me, KEY, lease, follower(&taker), false, 0).await;
+    let events = taker
+        .peers
+        .follow(&filler.me, KEY, lease, follower(&taker), FollowOptions::default())
+        .await;
     let mut events = events.unwrap().boxed();
     events.next().await.unwrap().unwrap();
     let newer = filler.begin(Some(LENGTH), Some(lease)).await;

@@ -28,7 +28,7 @@ async fn follow_fill(
     taker: &TestPeer,
     filler: &Member,
 ) -> BoxStream<'static, Result<FillEvent, RpcError>> {
-    taker.peers.follow(filler, KEY, LEASE, follower(taker), false, 0).await.unwrap()
+    taker.peers.follow(filler, KEY, LEASE, follower(taker), FollowOptions::default()).await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -83,6 +83,39 @@ async fn earlier_versions_copies_and_downloads_get_only_hashes() {
         tail.push(1, &"more".into());
         let wait = Duration::from_millis(if is_direct { 20_000 } else { 200 });
         assert_eq!(tokio::time::timeout(wait, events.next()).await.is_ok(), is_direct);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn data_is_sent_with_the_hashes_only_if_both_nodes_have_memory() {
+    for (length, is_filler_full, may_omit_data, omit_data, has_data) in [
+        (Some(2 * CHUNK_BYTES), false, true, false, true),
+        (Some(2 * CHUNK_BYTES), true, true, false, false),
+        (Some(2 * CHUNK_BYTES), false, true, true, false),
+        (Some(2 * CHUNK_BYTES), true, false, false, true),
+        (None, true, true, false, false),
+    ] {
+        let filler = node(1).await;
+        let (_entry, live) = begin_fill(&filler, length).await;
+        put(&live, &body(2 * CHUNK_BYTES), 0..1).await;
+        if is_filler_full {
+            filler.store.memory_budget().set_capacity(0);
+        }
+        let request = v1::FollowRequest {
+            key: KEY.to_wire(),
+            lease_id: LEASE.0,
+            pieces: true,
+            may_omit_data,
+            omit_data,
+            ..Default::default()
+        };
+        let events = filler.service.follow(tonic::Request::new(request)).await.unwrap();
+        let events = events.into_inner().skip(1).take(2).map(|it| it.unwrap().event.unwrap());
+        let [Event::Members(members), Event::Chunk(chunk)] = &events.collect::<Vec<_>>().await[..]
+        else {
+            panic!("the members and the first chunk do not follow the head")
+        };
+        assert_eq!((members.omits_data, chunk.data.is_empty()), (!has_data, !has_data));
     }
 }
 

@@ -1,13 +1,13 @@
 //! Follows a fill that runs on another node.
 
-use std::sync::Arc;
-
 use futures::StreamExt;
 use shoal_http::caching::serve;
 use shoal_http::rights::PermissionBasis;
 use shoal_proto::wire::v1::follow_failed::Reason;
 use shoal_proto::{LeaseId, ObjectHead};
-use shoal_swarm::{FOLLOWED_WHOLE_CHUNKS, FillEvent, GatherError, Live};
+use shoal_swarm::{
+    FOLLOWED_WHOLE_CHUNKS, FillEvent, FollowOptions, GatherError, Live, MessageMemory,
+};
 
 use super::fill_body::UNREAD;
 use super::followed_bytes::{OTHER_VERSION, follow_chunk, follow_piece};
@@ -31,11 +31,18 @@ const UNSHARED_RETRIES_MAX: u32 = 5;
 #[derive(Default)]
 pub(crate) struct UnsharedFills(Option<(LeaseId, u32)>);
 
+/// Whether the chunks can all arrive on the follow stream. Otherwise they are requested one by one.
+fn has_few_chunks(live: &Live) -> bool {
+    live.chunk_count().is_some_and(|count| u64::from(count) <= FOLLOWED_WHOLE_CHUNKS)
+}
+
 /// One attempt of a flight to get its object from another node's fill.
 pub(crate) struct FillFollower<'a> {
     job: &'a mut FlightJob,
     pulls: &'a mut PullState,
     unshared: &'a mut UnsharedFills,
+    /// This node had no memory for the data on an earlier stream.
+    omits_data: bool,
 }
 
 impl<'a> FillFollower<'a> {
@@ -44,7 +51,7 @@ impl<'a> FillFollower<'a> {
         pulls: &'a mut PullState,
         unshared: &'a mut UnsharedFills,
     ) -> Self {
-        Self { job, pulls, unshared }
+        Self { job, pulls, unshared, omits_data: false }
     }
 
     /// A followed object is stored like a pulled one, and may complete an earlier pull.
@@ -55,11 +62,11 @@ impl<'a> FillFollower<'a> {
     /// Follows a fill that runs on another node.
     pub(crate) async fn follow(&mut self, filler: RemoteFill) -> FlightStep {
         let followed = loop {
-            let had_reader = self.job.gained_reader;
+            let before = (self.job.gained_reader, self.omits_data);
             match self.follow_events(&filler).await {
                 // The filler pauses without readers, and counts this node as one only after it
                 // follows again.
-                Ok(None) if self.job.gained_reader != had_reader => {}
+                Ok(None) if (self.job.gained_reader, self.omits_data) != before => {}
                 followed => break followed,
             }
         };
@@ -78,7 +85,8 @@ impl<'a> FillFollower<'a> {
         }
     }
 
-    /// Follows a fill to its end; `None` if its events end early, or if a copy gains a reader.
+    /// Follows a fill to its end; `None` if its events end early, if a copy gains a reader, or if
+    /// their data does not fit into memory.
     async fn follow_events(
         &mut self,
         filler: &RemoteFill,
@@ -88,14 +96,32 @@ impl<'a> FillFollower<'a> {
         let key = self.job.key();
         let follower = inner.gatherer.follower();
         let user = self.job.announce_user();
-        let events =
-            inner.peers.follow(&filler.node, key, filler.lease, follower, is_copy, user).await;
+        let options = FollowOptions { copy: is_copy, user, omit_data: self.omits_data };
+        let events = inner.peers.follow(&filler.node, key, filler.lease, follower, options).await;
+        let mut inline = None;
         let mut events = events.map_err(GatherError::FillerLost)?.boxed();
         while let Some(event) = events.next().await {
             let step = match event.map_err(GatherError::FillerLost)? {
                 FillEvent::Head(head) => self.follow_head(*head, filler.lease).await,
-                FillEvent::Members { growth, others } => {
-                    let Some(live) = self.large_growing_object() else { continue };
+                FillEvent::Members { growth, others, omits_data } => {
+                    let Some(live) = self.job.live.clone() else { continue };
+                    let is_small = has_few_chunks(&live);
+                    let has_data = !omits_data && (is_small || live.head().length.is_none());
+                    if has_data && inline.is_none() {
+                        // A member of an earlier version sends the data in any case.
+                        inline = MessageMemory::take_for_stream(
+                            live.memory_budget(),
+                            live.head(),
+                            !self.omits_data,
+                        );
+                        if inline.is_none() {
+                            self.omits_data = true;
+                            return Ok(None);
+                        }
+                    }
+                    if has_data && is_small {
+                        continue;
+                    }
                     live.set_growth(growth);
                     live.set_filler(&self.job.inner.peers, &filler.node);
                     self.job.inner.fills.register_growing(&live);
@@ -135,14 +161,6 @@ impl<'a> FillFollower<'a> {
             }
         }
         Ok(None)
-    }
-
-    /// The growing object, if it has too many chunks for one stream: they are requested one by one.
-    fn large_growing_object(&self) -> Option<Arc<Live>> {
-        let live = self.job.live.clone()?;
-        let size = u64::from(live.head().chunk_size);
-        let few = live.head().length.is_some_and(|l| l.div_ceil(size) <= FOLLOWED_WHOLE_CHUNKS);
-        (!few).then_some(live)
     }
 
     fn continue_without_filler(&mut self, filler: &RemoteFill, reason: &str) -> FlightStep {

@@ -25,7 +25,6 @@ use crate::fetch::heap::on_heap;
 use crate::fetch::request::types::{Extent, FetchRequest, Lookup};
 use crate::fetch::response::found::FoundObject;
 use crate::membership::owners::{find_owner, find_source};
-use crate::memory::MemoryUse;
 use crate::metrics::ResponseSource;
 use crate::store::StoredObject;
 
@@ -68,7 +67,7 @@ impl FetcherState {
 
     /// Asks the key's owner, or the node that relays for it in this zone.
     async fn ask_owner(&self, key: ObjectKey, flight: &Flight) -> OwnerReply {
-        // The size of the reply is unknown. The index leads to a transfer that takes its share first.
+        // The index leads to a transfer that takes its share first.
         if !self.store.memory_budget().level().is_half_free() {
             return OwnerReply::Unknown;
         }
@@ -156,8 +155,6 @@ impl FlightJob {
     async fn keep_small(&self, object: &SmallObject) -> Option<Arc<StoredObject>> {
         let inner = &self.inner;
         let head = object.manifest.head();
-        let _held =
-            inner.store.memory_budget().charge(MemoryUse::Buffers, object.manifest.length());
         if self.is_outdated(head) || inner.has_successor(&object.manifest).await {
             return None;
         }
