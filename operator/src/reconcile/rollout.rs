@@ -26,10 +26,17 @@ use crate::status::{ConditionUpdate, condition_update};
 const CONDITION: &str = "Deployed";
 const REVISION: &str = "deployment.kubernetes.io/revision";
 const TEMPLATE: &str = "pod-template-hash";
-/// The poll interval while old pods stop. Their end does not change the Deployment, which is watched.
-const STOPPING_WAIT: Duration = Duration::from_secs(1);
+/// The poll interval while old pods stop, and during a switch. Neither changes the Deployment, which is
+/// watched.
+const POLL_WAIT: Duration = Duration::from_secs(1);
 /// The delay after a failure.
 const RETRY_WAIT: Duration = Duration::from_secs(5);
+
+/// The reason of the condition while a new Deployment's Service may still lead to the previous one.
+const SWITCHING: &str = "Switching";
+/// How long that lasts, in seconds. kube-proxy applies a changed selector late, and nothing reports when.
+/// The previous Deployment's pods still run, so an earlier purge would store their pages again.
+const SWITCH_S: i64 = 10;
 
 /// The condition Deployed, and when to look again although the Deployment has not changed.
 type RolloutState = (ConditionUpdate, Option<Duration>);
@@ -75,7 +82,17 @@ async fn purge_if_ended(
         if !old.is_empty() {
             let why =
                 format!("{name} revision {revision} waits for the end of {}", format_names(&old));
-            return Ok((waiting("OldPodsStopping", why), Some(STOPPING_WAIT)));
+            return Ok((waiting("OldPodsStopping", why), Some(POLL_WAIT)));
+        }
+        let uid = deployment.uid().unwrap_or_default();
+        let is_switch = !purged.as_ref().is_some_and(|earlier| earlier.starts_with(&uid));
+        if is_switch && !has_waited_for_switch(site, unix_s()) {
+            let why =
+                format!("{name} is new to the site: the purge waits {SWITCH_S} s for its Service");
+            return Ok((
+                condition_update(CONDITION, None::<bool>, SWITCHING, why),
+                Some(POLL_WAIT),
+            ));
         }
         let item = json!({ "site": listed::name_in_cluster(site), "deployment": true });
         let call =
@@ -91,6 +108,16 @@ async fn purge_if_ended(
         context.event(site, EventType::Normal, "Purged", &done).await;
     }
     Ok((condition_update(CONDITION, true, "Purged", done), None))
+}
+
+/// PURE. Only [`SWITCHING`] has the status Unknown, so the condition's time is when the wait began.
+/// Every other reason starts the wait anew, also a failed purge.
+fn has_waited_for_switch(site: &CacheSite, now_s: i64) -> bool {
+    let mut conditions = site.status.iter().flat_map(|status| &status.conditions);
+    conditions.any(|it| {
+        let waited_s = now_s - it.last_transition_time.0.as_second();
+        it.type_ == CONDITION && it.reason == SWITCHING && waited_s >= SWITCH_S
+    })
 }
 
 fn read_facts(deployment: &Deployment) -> DeploymentFacts {

@@ -8,7 +8,7 @@ use shoal_operator::crd::CacheSite;
 use crate::fixture::OperatorFixture;
 use crate::members::locked;
 use crate::operator::Operator;
-use crate::plane::{ControlPlane, eventually};
+use crate::plane::{ControlPlane, eventually, now};
 use crate::web_sites::wait_for_reason;
 
 async fn create_deployment(fixture: &OperatorFixture, name: &str) {
@@ -80,7 +80,10 @@ pub(crate) async fn sites_are_purged_after_rollouts(
     assert_eq!(wait_for_purge(fixture, "blue revision 3").await, first + 2);
 
     create_deployment(fixture, "green").await;
+    kubectl("rollout status deployment/green");
+    let switched = now();
     fixture.patch_site("shop", json!({ "deployment": "green" })).await;
     assert_eq!(wait_for_purge(fixture, "green revision 1").await, first + 3);
+    assert!(switched.elapsed().as_secs() >= 9, "kube-proxy may still have routed to blue");
     operator
 }
