@@ -122,6 +122,7 @@ fn memory_limit_grows_with_the_nodes_own_limits() {
     let with_headroom = |mib: u64| (mib * 16).div_ceil(15).next_multiple_of(32);
     assert_eq!(limit_mib(json!({})), with_headroom(256 + 288 + 64 + 960 + 64));
     assert_eq!(limit_mib(json!({ "memory": "1Gi" })), with_headroom(1_024 + 288 + 64 + 960 + 64));
+    assert_eq!(limit_mib(json!({ "storage": {} })), 1_600, "the default in docs/kubernetes.md");
     let few = json!({ "config": { "store.objects": 16_384, "edge.connections_max": 1_024 } });
     assert_eq!(limit_mib(few), with_headroom(256 + 2 + 64 + 256 + 64));
     for (size, mib) in [("1GiB", 1_024), ("2048KiB", 2), ("0B", 0)] {
