@@ -10,7 +10,7 @@
 #   cluster.sh run CMD...    run a command where the API server and services can be reached
 #   cluster.sh lose 3        end node-3 as a power cut does, with all that its disks had
 #   cluster.sh renew 3       start another machine in its place, with the images and empty disks
-#   cluster.sh registry start   serve the new images pinned:1 and unpinned:1 at http://registry.e2e:5010
+#   cluster.sh registry start   serve new images pinned:1, unpinned:1 and mirrored:1 at http://registry.e2e:5010
 #   cluster.sh registry stop    end that registry, and delete its images
 #   cluster.sh down          end it and remove what it kept
 #
@@ -29,8 +29,8 @@
 #   volumes     class `local`, the default: 12 a node, of 10 GiB by name, each used once
 #   names       services and pods by CoreDNS; further names by lines in the file `hosts`
 #   registry    http://registry.e2e:5000 for pods, with the image pulled:1; a node's containerd looks for
-#               mirrors in its /run/containerd/hosts.d, which is node-1/run/... here. A second one with a private
-#               image: see private.py
+#               mirrors in its /etc/containerd/certs.d, also called /run/containerd/hosts.d, which is
+#               node-1/run/... here. A second one with a private image: see private.py
 #
 # Other than in a cluster that people run, etcd does not sync to disk, kubelets let everybody in their
 # namespace in, there is no metrics server, and kernel settings that a kubelet wants are shown to it only.
@@ -331,7 +331,7 @@ start_own_registry() {
         >"$dir/own-registry/config.yml"
     start own-registry docker-registry serve "$dir/own-registry/config.yml"
     wait_for 30 "the registry" in_cluster curl -sf --noproxy '*' -o /dev/null "http://$address/v2/"
-    for image in pinned unpinned; do
+    for image in pinned unpinned mirrored; do
         make_image "$image"
         in_cluster skopeo copy --quiet --insecure-policy --dest-tls-verify=false \
             "docker-archive:$dir/$image.tar" "docker://$address/$image:1"

@@ -15,7 +15,11 @@ mount --make-rprivate /
 mkdir -p "$node"/{run/containerd/hosts.d,kubelet,log,cni-state,cni,root,state,opt,settings}
 mount --bind "$node/run" /run
 mkdir -p /run/lock
-mkdir -p /var/lib/kubelet /var/lib/cni
+mkdir -p /var/lib/kubelet /var/lib/cni /etc/containerd
+# containerd's usual folder for mirrors has a second name, so that tests can use either.
+mount -t tmpfs none /etc/containerd
+mkdir /etc/containerd/certs.d
+mount --bind /run/containerd/hosts.d /etc/containerd/certs.d
 mount --bind "$node/kubelet" /var/lib/kubelet
 mount --bind "$node/cni-state" /var/lib/cni
 mount --bind "$node/log" /var/log
@@ -78,7 +82,7 @@ sandbox_image = "$pause_image"
 restrict_oom_score_adj = true
 
 [plugins."io.containerd.grpc.v1.cri".registry]
-config_path = "/run/containerd/hosts.d"
+config_path = "/etc/containerd/certs.d"
 
 [plugins."io.containerd.grpc.v1.cri".cni]
 bin_dir = "/usr/lib/cni"

@@ -28,6 +28,7 @@ set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 root=$(cd "$here/../../.." && pwd)
 cd "$root"
+. ci/programs.sh
 target=$(cargo metadata --format-version 1 --no-deps --locked | jq -r .target_directory)
 version=$(sed -n '0,/^version = /s/^version = "\(.*\)"/\1/p' Cargo.toml)
 E2E_RELEASE_CHART=$(ci/release.sh)/deploy/helm/shoal
@@ -58,9 +59,13 @@ dev) programs="programs as \`make build\` makes them" ;;
 esac
 [ -z "${BINARIES:-}" ] || programs="prebuilt programs"
 
-# Images of both versions and of the origin.
+# Images of both versions, of the origins and of the ingress controller.
 build() {
-    local previous program
+    local previous program traefik
+    traefik=$(from_path traefik 'Version: +3\.' version || from_conda traefik traefik=3.7.1) || {
+        printf 'e2e: Traefik is missing: put Traefik 3 on PATH, or install micromamba\n' >&2
+        exit 69
+    }
     previous=${PREVIOUS:-$(ci/release.sh shoal shoal-operator)}
     mkdir -p "$images/previous"
     for program in shoal shoal-operator; do
@@ -70,7 +75,8 @@ build() {
     done
     rm -rf "$images/previous/rootfs"
     PROFILE=dev BUILDER=archive deploy/images/build.sh "$images/now"
-    "$here/nginx.sh" "$images/nginx.tar"
+    "$here/pack.sh" "$(PATH=$PATH:/usr/sbin command -v nginx)" "$images/nginx.tar"
+    "$here/pack.sh" "$traefik" "$images/traefik.tar"
     printf '%s\n' "$programs" >"$images/programs"
 }
 
@@ -83,7 +89,7 @@ driver() {
 
 start() {
     "$here/cluster.sh" up
-    "$here/cluster.sh" load "$images"/{previous,now}/*.tar "$images/nginx.tar"
+    "$here/cluster.sh" load "$images"/{previous,now}/*.tar "$images"/{nginx,traefik}.tar
     touch "$ready"
     # Others work on this machine too: what the pods get is theirs.
     local shares=/sys/fs/cgroup/cpu/${SHOAL_E2E_NAME:-shoal-e2e}/cpu.shares

@@ -45,7 +45,8 @@ pub(crate) fn sleep_s(seconds: u64) {
     sleep(Duration::from_secs(seconds));
 }
 
-fn run(program: &str, args: &[&str], input: &str) -> Result<String, String> {
+/// Runs a program to its end, and returns its output.
+pub(crate) fn run(program: &str, args: &[&str], input: &str) -> Result<String, String> {
     let child = Command::new(program)
         .args(args)
         .stdin(Stdio::piped())

@@ -18,6 +18,8 @@
 //! | `by_hand`, `disks`, `machines`, `monitoring`, `per_machine`, `pools`, `runs` | further steps |
 //! | `autoscaling` | the pool follows its load and its working set |
 //! | `mirror`, `private` | registries behind Shoal |
+//! | `chart_mirror` | the mirror that one value of the chart turns on |
+//! | `web_site` | the manual's web site through rollouts; `shop` is its application, `ingress` its proxy, `visitors` its load |
 //! | `lost` | the loss of a machine |
 //! | `pins` | a pinned image outlasts its registry, its machine and a flood |
 //! | `report` | the result table and JSON file |
@@ -26,8 +28,10 @@
 
 mod autoscaling;
 mod by_hand;
+mod chart_mirror;
 mod disks;
 mod faults;
+mod ingress;
 mod kube;
 mod load;
 mod lost;
@@ -43,9 +47,12 @@ mod private;
 mod report;
 mod runs;
 mod settings;
+mod shop;
 mod steps;
 mod upgrade;
 mod versions;
+mod visitors;
+mod web_site;
 
 use kube::Kube;
 use load::BackgroundLoad;
@@ -84,6 +91,8 @@ const STEPS: &[ProofStep] = &[
     ProofStep { name: "kubectl shoal", act: by_hand::plugin },
     ProofStep { name: "Helm 3 and 4", act: by_hand::helm_upgrades },
     ProofStep { name: "helm test without nodes", act: by_hand::test_without_nodes },
+    ProofStep { name: "web rollouts", act: web_site::roll_out },
+    ProofStep { name: "mirror by one value", act: chart_mirror::pull_on_two_machines },
     ProofStep { name: "drain a machine", act: machines::drain_one },
     ProofStep { name: "drain two machines", act: machines::drain_two },
     ProofStep { name: "a node on every machine", act: machines::node_local },

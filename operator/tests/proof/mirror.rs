@@ -20,8 +20,8 @@ const REGISTRY: &str = "registry.example.com";
 /// The URL at which `operator/tests/e2e/cluster.sh` serves the registry, and the registry's image.
 const ORIGIN: &str = "http://registry.e2e:5000";
 const IMAGE: &str = "registry.example.com/pulled:1";
-/// The folder in which the machines' containerd looks for `hosts.toml` files. As on Talos and
-/// GKE, its name is not `certs.d`.
+/// A name of the folder in which the machines' containerd looks for `hosts.toml` files. As on Talos
+/// and GKE, it is not `certs.d`.
 pub(crate) const HOSTS_DIR: &str = "run/containerd/hosts.d";
 /// The image's minimum size: the script's random data.
 pub(crate) const IMAGE_BYTES: u64 = 3_000_000;

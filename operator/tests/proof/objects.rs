@@ -39,7 +39,8 @@ http {
 }
 "#;
 
-fn restricted(mut pod: Value) -> Value {
+/// Makes a pod's spec fit the Pod Security level `restricted`.
+pub(crate) fn restricted(mut pod: Value) -> Value {
     pod["automountServiceAccountToken"] = json!(false);
     pod["securityContext"] = json!({
         "runAsNonRoot": true, "runAsUser": 65532, "runAsGroup": 65532, "fsGroup": 65532,
