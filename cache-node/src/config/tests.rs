@@ -319,7 +319,7 @@ fn a_preset_fills_in_what_a_site_lacks() {
     assert_eq!(sites[0].hosts, ["docs", "127.0.0.1"]);
     assert_eq!((&*sites[0].origin, sites[0].links.len()), ("http://127.0.0.1:8000", 1));
     let faults = site("preset = \"pipy\"").faults();
-    let expected = "shoal.toml:22: site.preset is \"pipy\"; write one of apt, cargo, ";
+    let expected = "shoal.toml:22: site.preset is \"pipy\"; write one of app, apt, cargo, ";
     assert!(faults[0].starts_with(expected), "{faults:?}");
 }
 

@@ -40,7 +40,7 @@ impl ObjectOwner for Fetcher {
         read.boxed()
     }
 
-    fn memory_budget(&self) -> &MemoryBudget {
+    fn message_budget(&self) -> &MemoryBudget {
         self.inner.store.memory_budget()
     }
 

@@ -38,8 +38,8 @@ pub trait ObjectOwner: Send + Sync + 'static {
         bytes_max: u64,
     ) -> BoxFuture<'_, Option<SmallObject>>;
 
-    /// The node's budget for the memory of transfers.
-    fn memory_budget(&self) -> &MemoryBudget;
+    /// The budget in which the bodies of exchanges count.
+    fn message_budget(&self) -> &MemoryBudget;
 
     /// Counts another node's uses of a key's object; returns whether it is on disk.
     fn count_uses(&self, key: &ObjectKey, count: u32) -> bool;
@@ -103,7 +103,8 @@ impl ExchangeService {
         let now_ms = clock::unix_ms();
         let chunks = request.object.iter().flat_map(|object| &object.chunks);
         let body_bytes = chunks.map(|chunk| chunk.len() as u64).sum();
-        let Some(memory) = MessageMemory::take_for_exchange(self.owner.memory_budget(), body_bytes)
+        let Some(memory) =
+            MessageMemory::take_for_exchange(self.owner.message_budget(), body_bytes)
         else {
             return Ok(ExchangeReply::default());
         };

@@ -1,12 +1,15 @@
 //! Follows a fill that runs on another node.
 
+use std::sync::Arc;
+
 use futures::StreamExt;
 use shoal_http::caching::serve;
 use shoal_http::rights::PermissionBasis;
 use shoal_proto::wire::v1::follow_failed::Reason;
 use shoal_proto::{LeaseId, ObjectHead};
 use shoal_swarm::{
-    FOLLOWED_WHOLE_CHUNKS, FillEvent, FollowOptions, GatherError, Live, MessageMemory,
+    FOLLOWED_WHOLE_CHUNKS, FillEvent, FillEventStream, FollowOptions, GatherError, Live,
+    MessageMemory, OtherFollowers,
 };
 
 use super::fill_body::UNREAD;
@@ -125,21 +128,7 @@ impl<'a> FillFollower<'a> {
                     live.set_growth(growth);
                     live.set_filler(&self.job.inner.peers, &filler.node);
                     self.job.inner.fills.register_growing(&live);
-                    let gathering =
-                        self.job.inner.gatherer.follow(&filler.node, &live, others, events);
-                    let manifest = tokio::select! {
-                        manifest = gathering => Some(manifest?),
-                        () = live.wait_for_readers(true), if is_copy => None,
-                        () = self.job.wait_until_unread(&live) => {
-                            live.give_up(UNREAD);
-                            return Ok(Some(FlightEnd::aborted(UNREAD).into_step()));
-                        }
-                    };
-                    let Some(manifest) = manifest else {
-                        self.job.gained_reader = true;
-                        return Ok(None);
-                    };
-                    return Ok(Some(self.as_pull().finish_pull(&live, manifest.length()).await));
+                    return self.gather_chunks(filler, &live, others, events, is_copy).await;
                 }
                 FillEvent::Piece(piece) => {
                     self.job.live.as_ref().and_then(|live| follow_piece(live, &piece))
@@ -161,6 +150,31 @@ impl<'a> FillFollower<'a> {
             }
         }
         Ok(None)
+    }
+
+    /// Requests the chunks whose hashes the `events` announce.
+    async fn gather_chunks(
+        &mut self,
+        filler: &RemoteFill,
+        live: &Arc<Live>,
+        others: OtherFollowers,
+        events: FillEventStream<'_>,
+        is_copy: bool,
+    ) -> Result<Option<FlightStep>, GatherError> {
+        let gathering = self.job.inner.gatherer.follow(&filler.node, live, others, events);
+        let manifest = tokio::select! {
+            manifest = gathering => Some(manifest?),
+            () = live.wait_for_readers(true), if is_copy => None,
+            () = self.job.wait_until_unread(live) => {
+                live.give_up(UNREAD);
+                return Ok(Some(FlightEnd::aborted(UNREAD).into_step()));
+            }
+        };
+        let Some(manifest) = manifest else {
+            self.job.gained_reader = true;
+            return Ok(None);
+        };
+        Ok(Some(self.as_pull().finish_pull(live, manifest.length()).await))
     }
 
     fn continue_without_filler(&mut self, filler: &RemoteFill, reason: &str) -> FlightStep {
