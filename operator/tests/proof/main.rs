@@ -98,13 +98,14 @@ const STEPS: &[ProofStep] = &[
     ProofStep { name: "a node on every machine", act: machines::node_local },
     ProofStep { name: "machines come and go", act: per_machine::follow_machines },
     ProofStep { name: "ephemeral storage", act: pools::request_storage },
-    ProofStep { name: "autoscaling: requests", act: autoscaling::follow_requests },
-    ProofStep { name: "autoscaling: working set", act: autoscaling::follow_working_set },
     ProofStep { name: "versions apart", act: versions::version_skew },
     ProofStep { name: MACHINE_LOSS_STEP, act: lost::kill_machine },
     ProofStep { name: "replace its members", act: lost::replace },
     ProofStep { name: pins::LOSS_STEP, act: pins::lose_sources },
     ProofStep { name: "pins: flood, then pull", act: pins::start_on_new_machine },
+    // These mostly wait, so they run last: a failure of any other step shows ten minutes sooner.
+    ProofStep { name: "autoscaling: requests", act: autoscaling::follow_requests },
+    ProofStep { name: "autoscaling: working set", act: autoscaling::follow_working_set },
 ];
 
 /// Only a step that destroys a machine may lose requests: those in flight, and those that

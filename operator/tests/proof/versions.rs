@@ -13,9 +13,12 @@ use crate::steps;
 /// time.
 const WATCHED_S: u64 = 15;
 
+/// The members' pods that are not stopping. An idle pool may still have a pod from an earlier step
+/// that is about to end.
 pub(crate) fn uids(kube: &Kube) -> BTreeSet<String> {
     let members = [pods(kube, "super"), pods(kube, "node")].concat();
-    members.iter().filter_map(|pod| pod["metadata"]["uid"].as_str().map(str::to_owned)).collect()
+    let staying = members.iter().filter(|pod| pod["metadata"]["deletionTimestamp"].is_null());
+    staying.filter_map(|pod| pod["metadata"]["uid"].as_str().map(str::to_owned)).collect()
 }
 
 /// The single version that the members run, and the other version under test.
