@@ -75,9 +75,7 @@ impl ResponseDirectives {
         } else if found.has_no_caching_directive()
             && (found.targeted || !headers.contains_key(EXPIRES))
         {
-            let is_misplaced =
-                rules.is_for_files && headers.has_type() && !file_types::is_file(headers);
-            found.max_age = rules.default_ttl_s.filter(|_| !is_misplaced);
+            found.max_age = Self::find_default_lifetime(headers, rules);
             found.is_site_ttl = found.max_age.is_some();
         } else if let Some(seconds) = found.find_no_cache_lifetime(headers, rules) {
             found = Self { max_age: Some(seconds), no_cache: false, is_site_ttl: true, ..found };
@@ -86,6 +84,19 @@ impl ResponseDirectives {
         found.stale_while_revalidate = found.stale_while_revalidate.or(windows.0);
         found.stale_if_error = found.stale_if_error.or(windows.1);
         found
+    }
+
+    /// The site's lifetime for a response that states none.
+    fn find_default_lifetime(headers: &HeaderMap, rules: &CachingRules) -> Option<u64> {
+        let seconds = rules.default_ttl_s?;
+        let is_embedded = || {
+            file_types::is_code(headers)
+                || (file_types::is_media(headers) && headers.contains_key(LAST_MODIFIED))
+        };
+        if !rules.is_for_files || !headers.has_type() || is_embedded() {
+            return Some(seconds);
+        }
+        rules.download_ttl_s.filter(|_| file_types::is_file(headers))
     }
 
     /// The site's lifetime for code from a disk. Flask and Express want such files validated by default.

@@ -26,6 +26,11 @@ pub fn is_code(response: &impl HeaderLookup) -> bool {
     CODE_TYPES.iter().any(|start| response.has_type_prefix(start))
 }
 
+/// Whether the response is an image, a film or a sound.
+pub fn is_media(response: &impl HeaderLookup) -> bool {
+    MEDIA_TYPES.iter().any(|start| response.has_type_prefix(start))
+}
+
 /// Whether the response is code, an image, a film, a sound or a download.
 pub fn is_file(response: &impl HeaderLookup) -> bool {
     let is_download = || {
@@ -38,9 +43,7 @@ pub fn is_file(response: &impl HeaderLookup) -> bool {
         (response.has_type_prefix("application/") || response.has_type_prefix("binary/"))
             && !words.any(is_format)
     };
-    MEDIA_TYPES.iter().any(|start| response.has_type_prefix(start))
-        || is_code(response)
-        || is_download()
+    is_media(response) || is_code(response) || is_download()
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ use super::audience::{ClientCredentials, is_shared_cookie};
 use super::directives::has_directive;
 use super::file_types::{is_code, is_file};
 use super::vary;
-use super::web_files::{is_web_file, may_be_action};
+use super::web_files::{is_click_or_call, is_web_file};
 use crate::hash::to_key;
 use crate::message::cookies::split_cookies;
 use crate::message::hop::{self, HeaderLookup, VARIANT_HEADER};
@@ -64,7 +64,7 @@ pub fn may_try_guest_first(site: &Site, target: &str, headers: &HeaderMap) -> bo
     site.shares_files()
         && site.rules.is_for_files
         && is_embedded()
-        && !may_be_action(headers, true)
+        && !is_click_or_call(headers)
         && !site.identity.is_signed(target)
         && !ClientCredentials::find(site, headers).has_login_header(site)
 }

@@ -30,6 +30,9 @@ const KEPT_S: u64 = 86_400;
 const KEPT_BYTES_MAX: u64 = 32 << 20;
 const EXTENSIONS: [&str; 10] =
     ["cjs", "css", "eot", "js", "mjs", "otf", "ttf", "wasm", "woff", "woff2"];
+/// The values of `Sec-Fetch-Dest` for web files.
+const DESTINATIONS: [&[u8]; 6] =
+    [b"font", b"script", b"serviceworker", b"sharedworker", b"style", b"worker"];
 /// What servers send for a font whose type they do not know.
 const UNKNOWN_TYPES: [&str; 2] = ["application/octet-stream", "binary/octet-stream"];
 
@@ -42,11 +45,20 @@ pub fn is_web_file(site: &Site, target: &str) -> bool {
         && packages::find_index_types(site, target).is_none()
 }
 
-/// Whether a request may be an action, such as `/repo/star/vue.js`, which must reach the origin only once.
-/// That is a visitor's click, or a call that a script makes with the user's credentials.
-pub fn may_be_action(headers: &HeaderMap, has_credentials: bool) -> bool {
+/// Whether a request is a visitor's click or a script's call. Either may be an action, such as
+/// `/repo/star/vue.js`, which must reach the origin only once.
+pub fn is_click_or_call(headers: &HeaderMap) -> bool {
     hop::members(headers, &ACCEPT).any(|kind| kind.starts_with(b"text/html"))
-        || (has_credentials && headers.value("sec-fetch-dest") == Some(b"empty"))
+        || headers.value("sec-fetch-dest") == Some(b"empty")
+        || headers.contains_key("x-requested-with")
+}
+
+/// Whether the request for a web file may be sent again. Over plain HTTP, browsers do not tell a page's
+/// script from a call, so only a guest's request is repeated there.
+pub fn may_repeat(headers: &HeaderMap, has_credentials: bool) -> bool {
+    let destination = headers.value("sec-fetch-dest");
+    !is_click_or_call(headers)
+        && destination.map_or(!has_credentials, |it| DESTINATIONS.contains(&it))
 }
 
 /// Whether a response to the request for a web file would be a stand-in.
@@ -128,15 +140,17 @@ mod tests {
     }
 
     #[test]
-    fn clicks_and_calls_of_users_may_be_actions() {
+    fn only_requests_that_are_no_action_are_repeated() {
         for (lines, has_credentials, expected) in [
-            ("accept: text/html,*/*;q=0.8", false, true),
-            ("sec-fetch-dest: empty", true, true),
+            ("accept: text/html,*/*;q=0.8", false, false),
             ("sec-fetch-dest: empty", false, false),
-            ("sec-fetch-dest: script", true, false),
-            ("accept: text/css,*/*;q=0.1", true, false),
+            ("x-requested-with: XMLHttpRequest", false, false),
+            ("sec-fetch-dest: image", true, false),
+            ("sec-fetch-dest: script", true, true),
+            ("accept: */*", true, false),
+            ("accept: */*", false, true),
         ] {
-            assert_eq!(may_be_action(&headers(lines), has_credentials), expected, "{lines}");
+            assert_eq!(may_repeat(&headers(lines), has_credentials), expected, "{lines}");
         }
     }
 

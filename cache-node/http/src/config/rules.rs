@@ -79,6 +79,9 @@ pub struct CachingRules {
     pub default_ttl_s: Option<u64>,
     /// The path is that of a file, so a page in its place gets no default lifetime.
     pub is_for_files: bool,
+    /// Replaces the default lifetime for a download or a generated image at such a path. Those are often
+    /// for one use or for some addresses.
+    pub download_ttl_s: Option<u64>,
     /// Lifetime in seconds of a style, script or font that the origin wants validated for each use. It
     /// applies only together with a default lifetime.
     pub no_cache_ttl_s: Option<u64>,
@@ -111,6 +114,7 @@ impl Default for CachingRules {
             client_directives: ClientDirectives::default(),
             default_ttl_s: None,
             is_for_files: false,
+            download_ttl_s: None,
             no_cache_ttl_s: None,
             forced_ttl_s: None,
             negative_ttl_s: BTreeMap::new(),

@@ -201,6 +201,7 @@ impl Site {
             let rules = CachingRules {
                 is_for_files: true,
                 default_ttl_s: self.files.default_s.or(self.rules.default_ttl_s),
+                download_ttl_s: self.rules.default_ttl_s,
                 no_cache_ttl_s: self.files.no_cache_s,
                 ..self.rules.clone()
             };

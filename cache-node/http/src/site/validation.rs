@@ -137,6 +137,7 @@ fn read_rules(config: &SiteConfig, faults: &mut SiteErrors) -> CachingRules {
         client_directives: config.client_directives,
         default_ttl_s: ttl.default_s,
         is_for_files: false,
+        download_ttl_s: None,
         no_cache_ttl_s: None,
         forced_ttl_s: ttl.forced_s,
         negative_ttl_s: ttl.negative_s.clone(),

@@ -67,6 +67,15 @@ pub(crate) struct WebPlan {
     pub(super) steps: Vec<WebStep>,
 }
 
+impl WebPlan {
+    /// Whether the preset gives the resource a lifetime if the origin states none.
+    pub(super) fn has_default_lifetime(&self) -> bool {
+        let resource = &self.resource;
+        let is_embedded = resource.is_code() || (resource.name == "a.png" && resource.has_date);
+        is_embedded || self.preset == "wordpress"
+    }
+}
+
 impl WebResource {
     pub(super) fn is_page(&self) -> bool {
         self.kind == "text/html"

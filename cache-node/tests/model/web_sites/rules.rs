@@ -23,6 +23,13 @@ pub(super) fn check_history(history: &WebHistory) -> Vec<RuleViolation> {
         let detail = format!("{} instead of {limit}", history.fetches.len());
         violations.push(RuleViolation::unless_overloaded("a URL costs too many requests", detail));
     }
+    // A download may be for one use, or for some addresses.
+    let needs_origin = resource.caching.is_empty() && !history.plan.has_default_lifetime();
+    if needs_origin && history.fetches.len() < history.visits.len() {
+        let rule = "a download without a lifetime is served without the origin";
+        violations
+            .push(RuleViolation::certain(rule, format!("{} requests", history.fetches.len())));
+    }
     violations
 }
 
@@ -52,8 +59,8 @@ pub(super) fn limit_public_requests(history: &WebHistory) -> Option<usize> {
     let resource = &plan.resource;
     let is_plain = |step: &WebStep| matches!(step, WebStep::Visit { line: None, .. });
     let has_extension = resource.name.starts_with("a.");
-    let is_lasting =
-        resource.caching.ends_with("=600") || (resource.caching.is_empty() && has_extension);
+    let is_lasting = resource.caching.ends_with("=600")
+        || (resource.caching.is_empty() && has_extension && plan.has_default_lifetime());
     if resource.readers != Readers::Everybody || !is_lasting || !plan.steps.iter().all(is_plain) {
         return None;
     }

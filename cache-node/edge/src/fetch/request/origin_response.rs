@@ -249,7 +249,7 @@ impl FetcherState {
             // The client's own request follows a guest's that finds no file.
             && !sent.is_as_guest
             && web_files::is_web_file(site, &request.target)
-            && !web_files::may_be_action(&sent.headers, !request.credentials().is_empty());
+            && web_files::may_repeat(&sent.headers, !request.credentials().is_empty());
         let mut again =
             may_repeat.then(|| OriginRequest { needs_new_connection: true, ..sent.copy() });
         let mut next = sent;
