@@ -189,7 +189,7 @@ fn invalid_site_changes_are_refused_and_change_nothing() {
         (&["set", "second", &origin][..], "hosts is missing"),
         (&["set", "second", &origin, "hosts=[\"localhost\"]"], "a host belongs to one site"),
         (&["set", "second", "origin=ftp://x", "hosts=[\"b.test\"]"], "write http:// or https://"),
-        (&["set", "second", "preset=pipy"], "write one of apt, cargo, conda"),
+        (&["set", "second", "preset=pipy"], "write one of app, apt, cargo"),
         (&["set", name, "orign=http://x"], "did you mean origin?"),
         (&["set", name, "connect_timeout_ms=0"], "write 1 to 600000"),
         (&["set", name, "connect_timeout_ms=1000", "--expect", "1"], "is at revision"),

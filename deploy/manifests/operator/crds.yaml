@@ -5259,7 +5259,9 @@ spec:
                     nullable: true
                     x-kubernetes-int-or-string: true
                   default_s:
-                    description: Lifetime of a file if the origin states none, instead of `ttl.default_s`.
+                    description: >-
+                      Lifetime of a style, script or font, or of media with `Last-Modified`, if the
+                      origin states none. Other files get `ttl.default_s`.
                     minimum: 0.0
                     nullable: true
                     x-kubernetes-int-or-string: true
@@ -6178,7 +6180,9 @@ spec:
                           nullable: true
                           x-kubernetes-int-or-string: true
                         default_s:
-                          description: Lifetime of a file if the origin states none, instead of `ttl.default_s`.
+                          description: >-
+                            Lifetime of a style, script or font, or of media with `Last-Modified`, if the
+                            origin states none. Other files get `ttl.default_s`.
                           minimum: 0.0
                           nullable: true
                           x-kubernetes-int-or-string: true
