@@ -5260,8 +5260,8 @@ spec:
                     x-kubernetes-int-or-string: true
                   default_s:
                     description: >-
-                      Lifetime of a style, script or font, or of media with `Last-Modified`, if the
-                      origin states none. Other files get `ttl.default_s`.
+                      Lifetime of a style, script, font, image or film if the origin states none.
+                      Downloads get `ttl.default_s`.
                     minimum: 0.0
                     nullable: true
                     x-kubernetes-int-or-string: true
@@ -6181,8 +6181,8 @@ spec:
                           x-kubernetes-int-or-string: true
                         default_s:
                           description: >-
-                            Lifetime of a style, script or font, or of media with `Last-Modified`, if the
-                            origin states none. Other files get `ttl.default_s`.
+                            Lifetime of a style, script, font, image or film if the origin states none.
+                            Downloads get `ttl.default_s`.
                           minimum: 0.0
                           nullable: true
                           x-kubernetes-int-or-string: true

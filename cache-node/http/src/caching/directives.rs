@@ -89,10 +89,7 @@ impl ResponseDirectives {
     /// The site's lifetime for a response that states none.
     fn find_default_lifetime(headers: &HeaderMap, rules: &CachingRules) -> Option<u64> {
         let seconds = rules.default_ttl_s?;
-        let is_embedded = || {
-            file_types::is_code(headers)
-                || (file_types::is_media(headers) && headers.contains_key(LAST_MODIFIED))
-        };
+        let is_embedded = || file_types::is_code(headers) || file_types::is_media(headers);
         if !rules.is_for_files || !headers.has_type() || is_embedded() {
             return Some(seconds);
         }

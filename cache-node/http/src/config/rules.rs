@@ -79,8 +79,8 @@ pub struct CachingRules {
     pub default_ttl_s: Option<u64>,
     /// The path is that of a file, so a page in its place gets no default lifetime.
     pub is_for_files: bool,
-    /// Replaces the default lifetime for a download or a generated image at such a path. Those are often
-    /// for one use or for some addresses.
+    /// Replaces the default lifetime for a download at such a path, which is often for one use or for
+    /// some addresses.
     pub download_ttl_s: Option<u64>,
     /// Lifetime in seconds of a style, script or font that the origin wants validated for each use. It
     /// applies only together with a default lifetime.

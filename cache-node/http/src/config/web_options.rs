@@ -25,8 +25,7 @@ pub struct FilesConfig {
     /// Further paths of files; `*` matches any text.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub paths: Vec<String>,
-    /// Lifetime of a style, script or font, or of media with `Last-Modified`, if the origin states none.
-    /// Other files get `ttl.default_s`.
+    /// Lifetime of a style, script, font, image or film if the origin states none. Downloads get `ttl.default_s`.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "amounts::seconds")]
     pub default_s: Option<u64>,
     /// Lifetime of a style, script or font that has `Last-Modified`, and `no-cache` or `max-age=0`.

@@ -71,7 +71,7 @@ impl WebPlan {
     /// Whether the preset gives the resource a lifetime if the origin states none.
     pub(super) fn has_default_lifetime(&self) -> bool {
         let resource = &self.resource;
-        let is_embedded = resource.is_code() || (resource.name == "a.png" && resource.has_date);
+        let is_embedded = resource.is_code() || resource.name == "a.png";
         is_embedded || self.preset == "wordpress"
     }
 }
