@@ -27,6 +27,8 @@ use crate::status::{ConditionUpdate, condition_update};
 const CONDITION: &str = "Published";
 /// The names under these domains belong to the Kubernetes cluster, whatever its own domain is.
 const INTERNAL_DOMAINS: [&str; 3] = ["svc", "cluster.local", "localhost"];
+/// The longest DNS name.
+const NAME_BYTES_MAX: usize = 253;
 /// The reasons of the condition that need attention. `kubectl shoal status` shows them.
 const WARNING_REASONS: [&str; 3] = ["Credentials", "RedirectLoop", "Unfiltered"];
 
@@ -75,11 +77,16 @@ impl InternalNames {
 }
 
 /// PURE. Whether a host is a DNS name, perhaps with a wildcard. The API server refuses the whole
-/// Ingress for one address.
+/// Ingress for one address or invalid name.
 fn is_name(host: &str) -> bool {
     let name = host.strip_prefix("*.").unwrap_or(host);
-    let plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '.';
-    host == "*" || (name.chars().all(plain) && name.parse::<IpAddr>().is_err())
+    let is_label = |label: &str| {
+        label.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
+            && !label.is_empty()
+            && label.trim_matches('-') == label
+    };
+    let is_valid = host.len() <= NAME_BYTES_MAX && name.split('.').all(is_label);
+    host == "*" || (is_valid && name.parse::<IpAddr>().is_err())
 }
 
 /// The hosts for the Ingresses and routes of a cluster's pools.
@@ -268,6 +275,16 @@ mod tests {
     fn build_names() -> InternalNames {
         let domain = parse_dns_domain("nameserver 10.0.0.10\nsearch a.svc.k8s.test svc.k8s.test\n");
         InternalNames { cluster: "cdn".to_owned(), namespace: "app".to_owned(), domain }
+    }
+
+    #[test]
+    fn names_that_an_ingress_refuses_are_left_out() {
+        let long = format!("{}com", "a.".repeat(126));
+        for host in ["docs-.example.com", "-a.example.com", "blog..example.com", "10.0.0.1", &long]
+        {
+            assert!(!is_name(host), "{host}");
+        }
+        assert!(["*", "*.example.com", "xn--a-b.example.com"].into_iter().all(is_name));
     }
 
     #[test]
