@@ -18,6 +18,7 @@ import urllib.parse
 from beside import again_and_again, ask_anew, asking, by_line, many
 from ground import full_disk, lost_node, old_certificate
 from lab import BIN, SCRAPE_S, Link, Process, Trouble, eventually, fetch, free_port, with_key
+from overload import FLOOD_CLIENTS, starved_node
 from plane import ADMIN, CLUSTER, OPEN, POOL, UNREADABLE, WORKLOAD
 from wal import spoil_log
 
@@ -36,11 +37,6 @@ CROWD_NODES = 40
 CROWD_DELAY_S = 10
 FEW_FILES = 300
 BLOCK_BYTES = 4096
-# A starved node runs for so long, and then stands still for so long, in seconds.
-STARVED_RUN_S = 0.005
-STARVED_STILL_S = 0.2
-FLOOD_CLIENTS = 600
-FLOOD_PATIENCE_S = 3
 
 BY_TABLE = {
     "ShoalStoreOverBudget":
@@ -363,25 +359,6 @@ def few_objects(stage):
 
 
 @contextlib.contextmanager
-def starved_node(stage):
-    """A node gets a small share of a core, as under a CPU limit, and many clients with misses."""
-    node = stage.demo.nodes[0]
-
-    def starve(_turn):
-        node.signal(signal.SIGSTOP)
-        time.sleep(STARVED_STILL_S)
-        node.signal(signal.SIGCONT)
-
-    def ask(_turn):
-        fetch(f"{node.edge}/o/100/flood-{time.monotonic_ns()}", FLOOD_PATIENCE_S)
-    with contextlib.ExitStack() as flood:
-        for _ in range(FLOOD_CLIENTS):
-            flood.enter_context(again_and_again(ask, every=0.0))
-        with again_and_again(starve, every=STARVED_RUN_S):
-            yield
-
-
-@contextlib.contextmanager
 def few_files(stage):
     """A limit of open files that connections nearly use up."""
     node = stage.demo.nodes[2]
@@ -612,7 +589,7 @@ NODES = [
     (dead_origin, ["ShoalErrors", "ShoalOriginFailing"], "the origin is killed"),
     (overloaded_origin, ["ShoalErrors", "ShoalOriginFailing"], "the origin answers 503"),
     (throttling_origin, ["ShoalOriginThrottling"], "the origin answers 429"),
-    (starved_node, ["ShoalOverloaded"], f"{FLOOD_CLIENTS} clients at a node that hardly runs"),
+    (starved_node, ["ShoalOverloaded"], f"{FLOOD_CLIENTS} clients at a node with a CPU limit"),
     (stuck_access_log, ["ShoalAccessLinesLost"], "an access log whose reader stands still"),
     (few_files, ["ShoalFileDescriptors"], f"{FEW_FILES} files allowed, idle connections"),
     (corrupt_disk, ["ShoalCorruptChunks"], "a bit turned over in every body on a disk"),

@@ -18,7 +18,8 @@ import urllib.parse
 import urllib.request
 
 ROOT = pathlib.Path(__file__).parents[3]
-BIN = pathlib.Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")) / "debug"
+BUILT = pathlib.Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")) / "debug"
+BIN = pathlib.Path(os.environ.get("BINARIES") or BUILT).resolve()
 # For a program to come up or to end, in seconds; a busy machine needs them.
 START_S_MAX = 120
 STOP_S_MAX = 20
