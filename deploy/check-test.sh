@@ -69,7 +69,7 @@ finds 'kustomize: examples/web' 's/origin:/source:/' examples/web-origin/site.ya
 finds 'promtool: rules' 's/sum by \(namespace, cluster, tier\)/sum bye (cluster, tier)/' alerts.yaml
 finds 'promtool: tests' 's/ratio5m > 0.01/ratio5m > 0.5/' alerts.yaml
 finds 'dashboards: as' 's/"Offload, bytes"/"Offloads"/' dashboards/overview.json
-finds 'dashboards and rules' 's/peer_uploads/peer_upload/' dashboards/swarm.json
+finds 'dashboards and rules' 's/peer_waiting_chunks/peer_waiting_chunk/' dashboards/swarm.json
 finds 'dashboards and rules' 's/mode=."pure/mod=\\"pure/' dashboards/overview.json
 finds 'dashboards and rules' 's/"instant": true/"instant": false/' dashboards/overview.json
 finds 'dashboards and rules' 's/alert: ShoalErrors/alert: ShoalFaults/' alerts.yaml

@@ -9,6 +9,9 @@ CONTENT = 'tier!="edge"'
 # Without this mapping, a missing value has the colour of the lowest threshold, usually green.
 NO_DATA = {"type": "special",
            "options": {"match": "null+nan", "result": {"text": "No data", "color": "orange"}}}
+# The keys that Grafana's schema requires of every link.
+LINK = {"type": "link", "icon": "dashboard", "tags": [], "tooltip": "", "asDropdown": False,
+        "targetBlank": False, "keepTime": False, "includeVars": False}
 
 
 def rate(metric, by="", where=BY, label=""):
@@ -75,66 +78,89 @@ def top(query):
     return f"topk({SITES}, {query})"
 
 
-def by_zone(query):
-    """Sums of members by their zone, which their `shoal_member_info` tells; a member without one
-    still has a name in the legend."""
-    zones = f"sum by (zone) ({query} * on (instance) group_left (zone) shoal_member_info{BY})"
-    return f'label_replace({zones}, "zone", "no zone", "zone", "")'
+def of_members(query):
+    """Leaves out other processes, such as the operator: "All" also matches a missing label."""
+    return f"{query} and on (instance) shoal_mode"
 
 
-def stat(title, unit, query, help_text, steps=None, low="green", link=None, width=6):
+def colour_series(colours):
+    """Overrides that give series a colour by their name, instead of by their position."""
+    return [{"matcher": {"id": "byName", "options": name},
+             "properties": [{"id": "color", "value": {"mode": "fixed", "fixedColor": colour}}]}
+            for name, colour in (colours or {}).items()]
+
+
+def stat(title, unit, query, help_text, steps=None, low="green", link=None, size=(6, 3)):
     """`steps` are thresholds with their colours; below the first it is `low`, above the last as the
     last. `link` is the dashboard that tells more. The query is an instant one, because the last
     value of a range would outlive a dead cluster."""
     colours = [{"color": low, "value": None}] + [
         {"color": colour, "value": value} for value, colour in steps or []]
     url = f"/d/shoal-{link}?${{__url_time_range}}&${{__all_variables}}"
-    links = {} if link is None else {"links": [{"title": f"More on {link}", "url": url}]}
-    return {"type": "stat", "title": title, "description": help_text, "size": (width, 4),
+    links = {} if link is None else {"links": [LINK | {"title": f"More on {link}", "url": url}]}
+    return {"type": "stat", "title": title, "description": help_text, "size": size,
             "queries": [(query, "")], **links,
             "fieldConfig": {"defaults": {"unit": unit, "mappings": [NO_DATA], "thresholds": {
                 "mode": "absolute", "steps": colours}}, "overrides": []},
             "options": {"reduceOptions": {"calcs": ["last"]}, "colorMode": "value",
-                        "graphMode": "none"}}
+                        "graphMode": "none", "textMode": "value", "text": {"valueSize": 36}}}
 
 
-def graph(title, unit, queries, help_text, stacked=False, top=None):
-    custom = {"lineWidth": 1, "fillOpacity": 25 if stacked else 5, "showPoints": "never",
-              "stacking": {"mode": "normal" if stacked else "none"}}
+def graph(title, unit, queries, help_text, stacked=False, top=None, reach=None, colours=None,
+          empty=None, size=(8, 7)):
+    """The axis ends at `top`, or at `reach` unless a value is larger. `empty` replaces "No data".
+    A stack has no lines, because a series of zeros would draw its colour over the one below."""
+    custom = {"lineWidth": 0 if stacked else 2, "fillOpacity": 70 if stacked else 0,
+              "showPoints": "never", "stacking": {"mode": "normal" if stacked else "none"}}
+    if reach is not None:
+        custom["axisSoftMax"] = reach
+    defaults = {"unit": unit, "min": 0, "max": top, "noValue": empty, "custom": custom}
+    placement = "bottom" if size[1] > 5 else "right"
     return {"type": "timeseries", "title": title, "description": help_text,
-            "size": (12, 8), "queries": queries,
-            "fieldConfig": {"defaults": {"unit": unit, "custom": custom, "min": 0} |
-                            ({} if top is None else {"max": top}), "overrides": []},
-            "options": {"legend": {"displayMode": "list", "placement": "bottom"},
+            "size": size, "queries": queries,
+            "fieldConfig": {"defaults": {k: v for k, v in defaults.items() if v is not None},
+                            "overrides": colour_series(colours)},
+            "options": {"legend": {"showLegend": True, "displayMode": "list",
+                                   "placement": placement, "calcs": []},
                         "tooltip": {"mode": "multi", "sort": "desc"}}}
+
+
+def events(title, unit, queries, help_text, **options):
+    """A stack of what is usually zero. Only series above zero appear, so the legend names the
+    culprit. Bars also show a single sample."""
+    above_zero = [(f"({query}) > 0", legend) for query, legend in queries]
+    panel = graph(title, unit, above_zero, help_text, stacked=True, empty="None reported", **options)
+    panel["fieldConfig"]["defaults"]["custom"] |= {"drawStyle": "bars", "barWidthFactor": 1}
+    if unit == "short":
+        panel["fieldConfig"]["defaults"]["decimals"] = 0
+    return panel
 
 
 def bars(title, unit, queries, help_text):
     """One bar for each instant query."""
     return {"type": "bargauge", "title": title, "description": help_text,
-            "size": (12, 8), "queries": queries,
+            "size": (16, 7), "queries": queries,
             "fieldConfig": {"defaults": {"unit": unit, "min": 0, "color": {
                 "mode": "fixed", "fixedColor": "blue"}}, "overrides": []},
             "options": {"reduceOptions": {"calcs": ["last"]}, "orientation": "vertical",
-                        "displayMode": "basic"}}
+                        "displayMode": "basic", "text": {"titleSize": 14, "valueSize": 14}}}
 
 
-def table(title, query, columns, help_text, empty):
-    """One row for each series of an instant query that counts nodes. `columns` maps its labels to
-    their widths in pixels, or to None for the rest of the row."""
+def table(title, query, columns, help_text, empty, width):
+    """One row for each series of an instant query. `columns` maps the labels to show to their widths
+    in pixels, or to None for the rest of the row."""
     widths = [{"matcher": {"id": "byName", "options": label},
-               "properties": [{"id": "custom.width", "value": width}]}
-              for label, width in {"nodes": 70, **columns}.items() if width]
-    order = {label: index for index, label in enumerate(["Value", *columns])}
-    return {"type": "table", "title": title, "description": help_text, "size": (24, 6),
+               "properties": [{"id": "custom.width", "value": pixels}]}
+              for label, pixels in columns.items() if pixels]
+    order = {label: index for index, label in enumerate(columns)}
+    return {"type": "table", "title": title, "description": help_text, "size": (width, 5),
             "queries": [(query, "")],
             "fieldConfig": {"defaults": {"noValue": empty, "custom": {
-                "minWidth": 60, "cellOptions": {"type": "auto", "wrapText": True}}},
+                "minWidth": 60, "cellOptions": {"type": "auto"}, "wrapText": True}},
                 "overrides": widths},
             "transformations": [{"id": "organize", "options": {
-                "excludeByName": {"Time": True}, "indexByName": order,
-                "renameByName": {"Value": "nodes"}}}],
-            "options": {"showHeader": True}}
+                "excludeByName": {"Time": True, "Value": True}, "indexByName": order}}],
+            "options": {"showHeader": True, "cellHeight": "sm"}}
 
 
 def variable(name, query, label):
@@ -147,7 +173,7 @@ def variables(by):
     """Whose figures are shown: of clusters, and of members or sites where `by` says so; all of them
     where it is None."""
     found = [{"name": "datasource", "label": "Prometheus", "type": "datasource",
-              "query": "prometheus", "current": {}}]
+              "query": "prometheus"}]
     if by is None:
         return found
     found += [variable("namespace", "label_values(shoal_mode, namespace)", "Namespace"),
@@ -197,6 +223,6 @@ def dashboard(uid, title, by, rows):
             "editable": True, "graphTooltip": 1, "refresh": "30s", "timezone": "browser",
             "time": {"from": "now-1h", "to": "now"}, "templating": {"list": variables(by)},
             "annotations": {"list": [ALERTS]},
-            "links": [{"type": "dashboards", "tags": ["shoal"], "title": "Shoal",
-                       "asDropdown": False, "keepTime": True, "includeVars": True}],
+            "links": [LINK | {"type": "dashboards", "tags": ["shoal"], "title": "Shoal",
+                              "keepTime": True, "includeVars": True}],
             "panels": panels}

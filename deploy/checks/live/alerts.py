@@ -109,7 +109,7 @@ def main():
             for alert in stage.alerts:
                 if alert not in fired and alert not in faults.BY_TABLE:
                     run.problems.append(f"{alert} was not made to fire")
-            run.problems += report(stage, folder)
+            run.problems += report(stage)
         table = run.table()
         (folder / "alerts.md").write_text(table + "\n")
         print(table)

@@ -4,18 +4,14 @@ never does is provoked in the run. What is excused stands in `ZERO`, with the re
 
 import json
 import re
-import subprocess
 import time
 
-import page
 from lab import ROOT, SCRAPE_S
 
 # Long enough for two scrapes on a busy machine.
 RATE_INTERVAL = "15s"
 ZERO = {
-    ("operator", "CPU", "{{instance}} {{version}}"):
-        "whole seconds are counted, and an operator that faults end again and again seldom uses one",
-    ("super-nodes", "Snapshots", "{{pod}} received"):
+    ("super-nodes", "Snapshots", "received"):
         "a log of some minutes is not compacted, so that the log itself is enough for a lost disk; "
         "the wrong index takes a snapshot, in a process that ends before it is scraped, as a rule",
 }
@@ -66,26 +62,17 @@ def rules(stage):
                 yield f"rule {rule['name']}: {rule.get('lastError')}"
 
 
-def shots(folder, stems):
-    """Pictures of the page, where there is a browser to take them."""
-    for theme in ("light", "dark"):
-        for stem in stems:
-            subprocess.run(
-                ["chromium", "--headless", "--no-sandbox", "--disable-gpu", "--hide-scrollbars",
-                 "--window-size=1400,1900", f"--screenshot={folder}/{stem}-{theme}.png",
-                 f"file://{folder}/dashboards.html#{theme},{stem}"],
-                stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, timeout=120, check=False)
+def write_situations(stage, began, ends):
+    """Names the periods of Prometheus' data that deploy/checks/preview draws."""
+    periods = [{"name": name, "from": int(began), "to": int(end)} for name, end in ends.items()]
+    (stage.lab.folder / "situations.json").write_text(json.dumps(periods))
 
 
-def report(stage, folder):
-    """Faults; leaves dashboards.html, and pictures of it."""
+def report(stage):
+    """Faults of panels and rules."""
     found = list(panels(stage))
     problems, asked = judge(found)
     problems += rules(stage)
-    (folder / "dashboards.html").write_text(page.render(found, stage.began, time.time()))
-    try:
-        shots(folder, sorted({stem for stem, *_ in found}))
-    except (OSError, subprocess.TimeoutExpired) as error:
-        print(f"no pictures: {error}")
-    print(f"{asked} queries of {len(found)} panels asked; {folder}/dashboards.html")
+    write_situations(stage, stage.began, {"faults": time.time()})
+    print(f"{asked} queries of {len(found)} panels asked")
     return problems
