@@ -84,6 +84,13 @@ live: build ## Make every alert fire and every panel show data, before a real Pr
 	@ci/deps.sh charts
 	@. ci/env.sh && deploy/checks/live.sh
 
+.PHONY: dashboards
+
+# MANUAL=1 replaces the manual's picture, RECORDING=target/dashboards/recording draws the last data again.
+dashboards: ## Check the dashboards against Grafana's schema, and draw them into target/dashboards; needs root
+	@ci/deps.sh http charts
+	@. ci/env.sh && deploy/checks/preview/run.sh $(BOARDS)
+
 # ROWS="tokens s3" for some rows; what clients and servers logged is in target/clients.
 clients: build ## Run real clients through a cluster, and count what they cost their origins
 	@ci/deps.sh clients more-clients

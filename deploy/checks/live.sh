@@ -4,7 +4,9 @@
 # of every panel has data. It takes about 18 minutes.
 #
 #   FAULTS   names of functions in live/faults.py, for these alone and no judgement of the panels
-#   LIVE     the folder that is left to look at: alerts.md, dashboards.html, pictures of it, logs
+#   LIVE     the folder that is left to look at: alerts.md, logs, and Prometheus' data, which
+#            `make dashboards RECORDING=folder` draws
+#   BINARIES a folder with programs that are already built
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 for program in prometheus openssl cc python3; do

@@ -73,7 +73,7 @@ fn collect(root: &Path, folder: &Path, files: &mut BTreeMap<String, String>) {
 }
 
 fn read_text(path: &Path) -> Option<String> {
-    let picture = path.extension().is_some_and(|kind| kind == "webp");
+    let picture = path.extension().is_some_and(|kind| kind == "webp" || kind == "png");
     if picture { Some(String::new()) } else { fs::read_to_string(path).ok() }
 }
 
