@@ -138,15 +138,15 @@ impl Context {
         owners: &[OwnerReference],
     ) -> impl Future<Output = kube::Result<K>> {
         Box::pin(async move {
-            const PART: &str = "adoption";
-            let is_refused = self.last_failure(&object, PART).is_some();
+            const TASK: &str = "adoption";
+            let is_refused = self.last_failure(&object, TASK).is_some();
             if object.owner_references().is_empty() && !owners.is_empty() && !is_refused {
                 match self
                     .merge(&object, json!({ "metadata": { "ownerReferences": owners } }))
                     .await
                 {
                     Err(kube::Error::Api(status)) if status.code == 403 => {
-                        self.record_failure(&object, PART, Some(("Forbidden", status.message)));
+                        self.record_failure(&object, TASK, Some(("Forbidden", status.message)));
                     }
                     merged => *object.owner_references_mut() = merged.map(|()| owners.to_vec())?,
                 }

@@ -112,7 +112,7 @@ impl Error {
     }
 }
 
-/// The result of a reconciliation or of a part of it.
+/// The result of a reconciliation or of one of its tasks.
 pub type Result<T = (), E = Error> = std::result::Result<T, E>;
 
 /// Adds the purpose of a request to the API server's error.
@@ -182,7 +182,7 @@ pub struct PoolMemory {
 /// The reason and message of a condition. The message contains the remedy.
 pub type ConditionReason = (&'static str, String);
 
-/// The last failures of an object, or of one part of its reconciliation.
+/// The last failures of an object, or of one task of its reconciliation.
 struct Failures {
     count: u32,
     retry_at: Instant,
@@ -319,15 +319,15 @@ impl Context {
         }
     }
 
-    /// Records another failure of one part of the reconciliation of `object`; an empty `part` means
+    /// Records another failure of one task of the reconciliation of `object`; an empty `task` means
     /// the whole reconciliation. Returns the delay before the next attempt.
     pub fn record_failure<K: Writable>(
         &self,
         object: &K,
-        part: &str,
+        task: &str,
         why: Option<ConditionReason>,
     ) -> Duration {
-        let key = key(object, part);
+        let key = key(object, task);
         let mut failures = self.failures.lock();
         let count = failures.get(&key).map_or(0, |last| last.count);
         let wait = FAILURE_BACKOFF.pause_after(count);
@@ -341,23 +341,23 @@ impl Context {
         wait
     }
 
-    /// The time until this part may be retried after failures with the current spec. Changes
+    /// The time until this task may be retried after failures with the current spec. Changes
     /// outside the spec, such as the operator's own status updates, do not end the backoff.
-    pub fn remaining_backoff<K: Writable>(&self, object: &K, part: &str) -> Option<Duration> {
+    pub fn remaining_backoff<K: Writable>(&self, object: &K, task: &str) -> Option<Duration> {
         let failures = self.failures.lock();
-        let last = failures.get(&key(object, part))?;
+        let last = failures.get(&key(object, task))?;
         let left = last.retry_at.saturating_duration_since(clock::monotonic());
         (last.generation == object.meta().generation && !left.is_zero()).then_some(left)
     }
 
-    /// The reason of the last failure, until this part succeeds.
-    pub fn last_failure<K: Writable>(&self, object: &K, part: &str) -> Option<ConditionReason> {
-        self.failures.lock().get(&key(object, part))?.why.clone()
+    /// The reason of the last failure, until this task succeeds.
+    pub fn last_failure<K: Writable>(&self, object: &K, task: &str) -> Option<ConditionReason> {
+        self.failures.lock().get(&key(object, task))?.why.clone()
     }
 
     /// Records a success; returns whether the previous try had failed.
-    pub fn record_success<K: Writable>(&self, object: &K, part: &str) -> bool {
-        self.failures.lock().remove(&key(object, part)).is_some()
+    pub fn record_success<K: Writable>(&self, object: &K, task: &str) -> bool {
+        self.failures.lock().remove(&key(object, task)).is_some()
     }
 
     /// Reads or changes what is remembered about a pool.
@@ -387,6 +387,6 @@ impl Context {
 }
 
 /// Uses the UID, so an object that is deleted and re-created gets a new key.
-fn key<K: Writable>(object: &K, part: &str) -> String {
-    format!("{}/{part}", object.uid().unwrap_or_default())
+fn key<K: Writable>(object: &K, task: &str) -> String {
+    format!("{}/{task}", object.uid().unwrap_or_default())
 }

@@ -103,8 +103,8 @@ fn check(now_s: i64, cert: &X509Certificate<'_>) -> Result<(), &'static str> {
 fn copy_subject(subject: &X509Name<'_>) -> Option<DistinguishedName> {
     let mut name = DistinguishedName::new();
     let mut known = BTreeSet::new();
-    for part in subject.iter_rdn() {
-        let mut attributes = part.iter();
+    for rdn in subject.iter_rdn() {
+        let mut attributes = rdn.iter();
         let (attribute, None) = (attributes.next()?, attributes.next()) else { return None };
         let oid: Vec<u64> = attribute.attr_type().iter()?.collect();
         let text = attribute.as_str().ok()?;
@@ -189,7 +189,7 @@ mod tests {
             rcgen::date_time_ymd(1970, 1, 1) + std::time::Duration::from_secs(seconds)
         };
         let other = ca(|_| ());
-        for (own, part) in [
+        for (own, phrase) in [
             (ca(|params| params.is_ca = IsCa::NoCa), "is not a CA"),
             (ca(|it| it.is_ca = IsCa::Ca(BasicConstraints::Constrained(0))), "path length is 0"),
             (ca(|it| it.key_usages = vec![KeyUsagePurpose::CrlSign]), "keyCertSign"),
@@ -200,7 +200,7 @@ mod tests {
             (("nonsense".to_owned(), other.1), "no certificate"),
         ] {
             let why = read(&own).unwrap_err();
-            assert!(why.contains(part), "{part}: {why}");
+            assert!(why.contains(phrase), "{phrase}: {why}");
         }
         assert!(read(&ca(|_| ())).is_ok());
     }

@@ -1,4 +1,4 @@
-//! Starts the operator's parts (CRD check, lease, controllers and listener) and shuts them down.
+//! Starts the operator's components (CRD check, lease, controllers and listener) and shuts them down.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;

@@ -80,7 +80,7 @@ fn ensure_pods(observed: &ObservedTier, plan: &mut Plan) {
             // A voter that leaves runs until the tier has removed it, because others may need it.
             Some(tier) if member.is_departing() => !member.in_tier(tier).is_some_and(|it| it.voter),
             Some(tier) => member.is_removed(tier),
-            // Without a record of its id, the tier may or may not need the member.
+            // Without a note of its id, the tier may or may not need the member.
             None => member.is_departing() && member.id.is_none() && !observed.founded,
         };
         match &member.pod {

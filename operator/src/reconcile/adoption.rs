@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret};
 use kube::{Resource, ResourceExt};
 use serde_json::json;
 
-use super::parts::ReconcileParts;
+use super::tasks::ReconcileTasks;
 use super::zones;
 use crate::context::{Context, Error, KubeResultExt, Result};
 use crate::crd::{CacheCluster, CacheMember, CachePool};
@@ -52,12 +52,12 @@ pub(super) async fn adopt_super_nodes(context: &Context, cluster: &CacheCluster)
 
 /// Makes the pool an owner of its pods. Returns whether any has changed.
 pub(super) async fn adopt_nodes(
-    parts: &mut ReconcileParts<'_, CachePool>,
+    tasks: &mut ReconcileTasks<'_, CachePool>,
     cluster: &CacheCluster,
     all: &Pods,
 ) -> bool {
-    let context = parts.context;
-    let pool = parts.object;
+    let context = tasks.context;
+    let pool = tasks.object;
     let mut work = Vec::new();
     for (name, pod) in all.iter().filter(|(_, pod)| pod.metadata.deletion_timestamp.is_none()) {
         let owners = pod.owner_references();
@@ -68,7 +68,7 @@ pub(super) async fn adopt_nodes(
         }
     }
     let has_work = !work.is_empty();
-    parts.run_all(work).await;
+    tasks.run_all(work).await;
     has_work
 }
 

@@ -164,8 +164,8 @@ async fn wanted(context: &Context, cluster: &CacheCluster) -> Result<(String, Op
     let wrong = |fault| Error::OwnCa { secret: name.clone(), fault };
     let data = context.secret(cluster, name).await.during("read your CA")?;
     let mut data = data.ok_or_else(|| wrong("does not exist: create it"))?;
-    let mut part = |key: &str| data.remove(key).unwrap_or_default().0;
-    let own = OwnCa::read(unix_s(), &part("tls.crt"), &part("tls.key")).map_err(wrong)?;
+    let mut take = |key: &str| data.remove(key).unwrap_or_default().0;
+    let own = OwnCa::read(unix_s(), &take("tls.crt"), &take("tls.key")).map_err(wrong)?;
     Ok((format!("secret {}", own.id), Some(own)))
 }
 

@@ -78,14 +78,14 @@ pub(super) async fn copy_extra_certificates(
         for name in own {
             let pair = read_pair(context, cluster, name).await?;
             faults.extend(pair.as_ref().err().map(|fault| format!("{name} {fault}")));
-            for (part, file) in
+            for (half, file) in
                 [format!("{name}.crt"), format!("{name}.key")].into_iter().enumerate()
             {
                 let before = if pair == Err(MISSING) { None } else { obsolete.remove(&file) };
                 if let Some(pair) =
-                    pair.as_ref().ok().filter(|it| before.as_ref() != Some(&it[part]))
+                    pair.as_ref().ok().filter(|it| before.as_ref() != Some(&it[half]))
                 {
-                    changes.insert(file, json!(pair[part]));
+                    changes.insert(file, json!(pair[half]));
                 }
             }
         }

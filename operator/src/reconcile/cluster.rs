@@ -10,7 +10,7 @@ use kube::runtime::controller::Action;
 use shoal_base::health::{ClusterHealth, NO_QUORUM};
 
 use super::findings::{self, Findings};
-use super::parts::ReconcileParts;
+use super::tasks::ReconcileTasks;
 use super::{
     admission, adoption, authority, certificates, client_tls, departures, image_pins, objects,
     pin_list, site, starting, steps,
@@ -54,16 +54,16 @@ pub async fn reconcile(cluster: Arc<CacheCluster>, context: Arc<Context>) -> Res
     let mut plan = supers::plan(&facts, &observe::wanted(cluster));
     let tidy = site::remove_obsolete(context, cluster).await;
     let refused = client_tls::check_default(context, cluster).await?.or(refusal);
-    let mut parts = ReconcileParts::new(context, cluster);
+    let mut tasks = ReconcileTasks::new(context, cluster);
     if observe::may_act(cluster) {
-        objects::ensure(&mut parts, &seen, &facts).await?;
+        objects::ensure(&mut tasks, &seen, &facts).await?;
         let monitor_name = names::monitor(&name);
         let monitored = async {
             let monitor = monitor::monitor(cluster);
             let done = context.ensure_or_delete(cluster, &monitor_name, monitor).await;
             done.during("apply the PodMonitor")
         };
-        parts.run(&monitor_name, monitored).await;
+        tasks.run(&monitor_name, monitored).await;
     }
     let ca = authority::read(context, cluster).await?;
     if let Some(ca) = &ca {
@@ -72,7 +72,7 @@ pub async fn reconcile(cluster: Arc<CacheCluster>, context: Arc<Context>) -> Res
             plan.steps.extend(next.steps);
             Ok(())
         };
-        parts.run("ca", next).await;
+        tasks.run("ca", next).await;
     }
     // Certificates are renewed even if everything else is paused.
     let since_s = ca.map_or(0, |ca| ca.since_s);
@@ -80,13 +80,13 @@ pub async fn reconcile(cluster: Arc<CacheCluster>, context: Arc<Context>) -> Res
         let member_name = member.name_any();
         let work = certificates::ensure(context, cluster, member, &member_name, since_s);
         let work = async { work.await.map(drop) };
-        parts.require(&names::certificate(&member_name), facts.founded, work).await?;
+        tasks.require(&names::certificate(&member_name), facts.founded, work).await?;
     }
     let copied = certificates::copy_ca(context, cluster, &seen.members);
-    parts.run(&names::authority_secret(&name), copied).await;
-    let service = reconcile_service(&mut parts, &seen).await?;
+    tasks.run(&names::authority_secret(&name), copied).await;
+    let service = reconcile_service(&mut tasks, &seen).await?;
     let problem =
-        refused.or(parts.refused).or(service.problem).or_else(|| context.last_failure(cluster, ""));
+        refused.or(tasks.refused).or(service.problem).or_else(|| context.last_failure(cluster, ""));
     // Record the founding in the status first, so that a second tier can never be founded.
     for (member, fact) in seen.members.iter().zip(&facts.members) {
         if member.uid().is_some() {
@@ -106,7 +106,7 @@ pub async fn reconcile(cluster: Arc<CacheCluster>, context: Arc<Context>) -> Res
     pin_list::update_pin_list(context, cluster).await;
     let gates = plan.blocked().map(|blocked| blocked.by.to_string()).collect();
     context.metrics.set_waiting("CacheCluster", &names::namespace(cluster), &name, gates);
-    let is_idle = plan.is_done() && tidy && service.is_settled && !parts.failed;
+    let is_idle = plan.is_done() && tidy && service.is_settled && !tasks.failed;
     Ok(Action::requeue(if is_idle { IDLE_WAIT } else { BUSY_WAIT }))
 }
 
@@ -145,12 +145,12 @@ struct ServiceState {
 
 /// Reconciles what clients depend on besides the tier: nodes, pins and certificates.
 async fn reconcile_service(
-    parts: &mut ReconcileParts<'_, CacheCluster>,
+    tasks: &mut ReconcileTasks<'_, CacheCluster>,
     seen: &ClusterSnapshot,
 ) -> Result<ServiceState> {
-    let context = parts.context;
-    let cluster = parts.object;
-    let name = parts.object.name_any();
+    let context = tasks.context;
+    let cluster = tasks.object;
+    let name = tasks.object.name_any();
     let nodes = context.pods.list(cluster, &[(names::CLUSTER, &name)]).await?;
     let is_down = |name: &String| seen.down_nodes.contains(name);
     let ready = nodes.iter().find(|(name, pod)| {
@@ -165,18 +165,18 @@ async fn reconcile_service(
         let pools = context.api::<CachePool>(cluster).list(&own).await;
         lacks_nodes = pools.iter().flatten().any(wants_nodes);
     }
-    parts.run("lost nodes", departures::declare_lost(context, cluster, seen, &nodes)).await;
+    tasks.run("lost nodes", departures::declare_lost(context, cluster, seen, &nodes)).await;
     let mut unusable = None;
     let mut pinned = (true, None);
     let copied = async {
         client_tls::copy_extra_certificates(context, cluster).await.map(|it| unusable = it)
     };
-    parts.run("client certificates", copied).await;
+    tasks.run("client certificates", copied).await;
     if observe::may_act(cluster) {
         let pins = async {
             image_pins::reconcile_image_pins(context, cluster).await.map(|it| pinned = it)
         };
-        parts.run("pins", pins).await;
+        tasks.run("pins", pins).await;
     }
     let (has_all_pins, unpinned) = pinned;
     let is_settled = has_all_pins && !lacks_nodes && !nodes.keys().any(is_down);

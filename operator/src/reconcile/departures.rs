@@ -16,8 +16,8 @@ use kube::ResourceExt;
 use serde_json::{Value, json};
 
 use super::nodes::call_node;
-use super::parts::ReconcileParts;
 use super::pool::PoolSnapshot;
+use super::tasks::ReconcileTasks;
 use crate::context::{ConditionReason, Context, KubeResultExt, Result};
 use crate::control::ControlClient;
 use crate::control::documents::StatusResponse;
@@ -40,8 +40,8 @@ fn find_machine(pod: &Pod) -> Option<&String> {
 }
 
 /// Cordons the nodes of departing Kubernetes nodes, and uncordons the others.
-pub(super) async fn sync_cordons(parts: &mut ReconcileParts<'_, CachePool>, seen: &PoolSnapshot) {
-    let context = parts.context;
+pub(super) async fn sync_cordons(tasks: &mut ReconcileTasks<'_, CachePool>, seen: &PoolSnapshot) {
+    let context = tasks.context;
     let mut work = Vec::new();
     let Some(machines) = context.machines.list() else { return };
     for (name, pod) in seen.pods.iter().filter(|(_, pod)| pods::unready_since(pod).is_none()) {
@@ -63,7 +63,7 @@ pub(super) async fn sync_cordons(parts: &mut ReconcileParts<'_, CachePool>, seen
             }));
         }
     }
-    parts.run_all(work).await;
+    tasks.run_all(work).await;
 }
 
 /// Declares the nodes lost that are down, and are not expected back.

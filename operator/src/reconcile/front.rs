@@ -6,16 +6,16 @@ use std::collections::BTreeSet;
 use kube::ResourceExt;
 
 use super::applied_routes::list_route_hosts;
-use super::parts::ReconcileParts;
 use super::publication;
+use super::tasks::ReconcileTasks;
 use crate::context::{Error, KubeResultExt};
 use crate::crd::{CacheCluster, CachePool};
 use crate::resources::foreign::HTTPRoute;
 use crate::resources::front::{self, PublishedHosts};
 use crate::resources::names;
 
-/// The part of a pool's reconciliation that applies its Ingress and routes.
-pub(super) const ROUTES_PART: &str = "routes";
+/// The task of a pool's reconciliation that applies its Ingress and routes.
+pub(super) const ROUTES_TASK: &str = "routes";
 /// Names the operation in error messages.
 const OPERATION: &str = "apply the pool's Service, Ingress or route";
 const NO_GATEWAY_API: &str = "spec.gateways is set, but this Kubernetes cluster has no kind \
@@ -29,13 +29,13 @@ struct RouteChange {
 }
 
 /// Applies a pool's service, Ingress and route.
-pub(super) async fn ensure(parts: &mut ReconcileParts<'_, CachePool>, cluster: &CacheCluster) {
-    let context = parts.context;
-    let pool = parts.object;
+pub(super) async fn ensure(tasks: &mut ReconcileTasks<'_, CachePool>, cluster: &CacheCluster) {
+    let context = tasks.context;
+    let pool = tasks.object;
     let name = names::front(&pool.name_any());
     let service = front::service(cluster, pool);
     let service = async { context.ensure_or_delete(pool, &name, service).await.during(OPERATION) };
-    parts.run("service", service).await;
+    tasks.run("service", service).await;
     let routes = async {
         let mut hosts = PublishedHosts::new();
         if pool.spec.has_routes() {
@@ -67,7 +67,7 @@ pub(super) async fn ensure(parts: &mut ReconcileParts<'_, CachePool>, cluster: &
         }
         Ok(())
     };
-    parts.run(ROUTES_PART, routes).await;
+    tasks.run(ROUTES_TASK, routes).await;
     context.with_pool_memory(pool, |memory| memory.routes = None);
 }
 

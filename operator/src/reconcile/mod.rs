@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `cluster` | CacheCluster: carries out the super-nodes' plan, and writes the status |
 //! | `objects` | the objects that a cluster's members share, and the super-nodes' volumes |
-//! | `parts` | the parts of a reconciliation that may fail alone |
+//! | `tasks` | the tasks of a reconciliation that may fail alone |
 //! | `steps` | carries out the steps of a cluster's plan |
 //! | `authority` | creates and replaces the CA of a cluster |
 //! | `certificates` | issues and renews members' certificates |
@@ -58,7 +58,6 @@ mod machines;
 pub mod mirror;
 mod nodes;
 mod objects;
-mod parts;
 pub mod pin;
 pub mod pin_list;
 pub mod pool;
@@ -72,6 +71,7 @@ mod starting;
 pub mod startup_taints;
 mod steps;
 mod takeover;
+mod tasks;
 mod team_purges;
 mod zones;
 

@@ -9,8 +9,8 @@ use kube::ResourceExt;
 use kube::runtime::events::EventType;
 use serde_json::{Value, json};
 
-use super::parts::ReconcileParts;
 use super::pool::PoolSnapshot;
+use super::tasks::ReconcileTasks;
 use super::{certificates, earlier_releases};
 use crate::clock::random_suffix;
 use crate::context::{ConditionReason, Context, Error, KubeResultExt, Result};
@@ -73,7 +73,7 @@ impl NodeSteps<'_> {
                 work.push((name, self.execute_and_record(step, work.len() < EVENTS_MAX)));
             }
         }
-        ReconcileParts::new(self.context, self.pool).run_all(work).await;
+        ReconcileTasks::new(self.context, self.pool).run_all(work).await;
     }
 
     /// Why a step that is still planned has failed.

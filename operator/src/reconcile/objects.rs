@@ -7,7 +7,7 @@ use kube::ResourceExt;
 use serde_json::json;
 
 use super::authority;
-use super::parts::ReconcileParts;
+use super::tasks::ReconcileTasks;
 use crate::apply::Writable;
 use crate::clock::random_secret;
 use crate::context::{Context, Error, KubeResultExt, Result};
@@ -24,21 +24,21 @@ const FORMER_TOKENS_MAX: usize = 8;
 /// the founding, a refused object does not block the others. The order matters, because pods depend
 /// on the objects that come first.
 pub(super) async fn ensure(
-    parts: &mut ReconcileParts<'_, CacheCluster>,
+    tasks: &mut ReconcileTasks<'_, CacheCluster>,
     seen: &ClusterSnapshot,
     facts: &ObservedTier,
 ) -> Result {
-    let context = parts.context;
-    let cluster = parts.object;
+    let context = tasks.context;
+    let cluster = tasks.object;
     let founded = facts.founded;
     let tier = facts.tier.as_ref();
-    parts.require("Secrets", founded, secrets(context, cluster)).await?;
+    tasks.require("Secrets", founded, secrets(context, cluster)).await?;
     let account = apply(context, shared::account(cluster), "apply the account");
-    parts.require("Account", founded, account).await?;
+    tasks.require("Account", founded, account).await?;
     let service = apply(context, shared::tier_service(cluster), "apply the tier's service");
-    parts.require("TierService", founded, service).await?;
+    tasks.require("TierService", founded, service).await?;
     let service = apply(context, shared::client_service(cluster), "apply the service");
-    parts.require("ClientService", founded, service).await?;
+    tasks.require("ClientService", founded, service).await?;
     let members: Vec<String> = facts.members.iter().map(|member| member.name.clone()).collect();
     let configuration = async {
         let secret = context.secret(cluster, &names::shared_secret(&cluster.name_any())).await;
@@ -56,14 +56,14 @@ pub(super) async fn ensure(
         );
         apply(context, map, "apply the configuration").await
     };
-    parts.require("Configuration", founded, configuration).await?;
+    tasks.require("Configuration", founded, configuration).await?;
     let budget = async {
         let wanted = shared::tier_budget(cluster, tier.map_or(0, |tier| tier.voters().count()));
         let name = names::tier_service(&cluster.name_any());
         context.ensure_or_delete(cluster, &name, wanted).await.during("apply the tier's budget")
     };
-    parts.require("Budget", founded, budget).await?;
-    parts.require("Labels", founded, label_voters(context, seen, tier)).await?;
+    tasks.require("Budget", founded, budget).await?;
+    tasks.require("Labels", founded, label_voters(context, seen, tier)).await?;
     for (member, fact) in seen.members.iter().zip(&facts.members) {
         if member.uid().is_some() && !fact.leaving && fact.volume_missing_since_s.is_none() {
             let mut volume = shared::super_volume(cluster, member);
@@ -74,7 +74,7 @@ pub(super) async fn ensure(
                 let grown = context.ensure(&volume).await;
                 grown.map_err(|error| Error::volume(fact.name.clone(), &error))
             };
-            parts.run(&volume.name_any(), grown).await;
+            tasks.run(&volume.name_any(), grown).await;
         }
     }
     Ok(())

@@ -11,8 +11,8 @@ use kube::runtime::controller::Action;
 use serde_json::{Value, json};
 use shoal_base::backoff::Backoff;
 
-use super::parts::ReconcileParts;
 use super::pin_list::{pin_id, record_first_uid};
+use super::tasks::ReconcileTasks;
 use super::{NODES_TRIED_MAX, call_first_nodes, get_cluster, login};
 use crate::clock::unix_s;
 use crate::context::{Context, Error, KubeResultExt, Result};
@@ -43,7 +43,7 @@ pub async fn reconcile(pin: Arc<CachePin>, context: Arc<Context>) -> Result<Acti
     let pin = &*pin;
     // Before the first status, this write would make the write of that status conflict.
     if pin.status.is_some() {
-        ReconcileParts::new(context, pin).run("id", record_first_uid(context, pin)).await;
+        ReconcileTasks::new(context, pin).run("id", record_first_uid(context, pin)).await;
     }
     let mut status = pin.status.clone().unwrap_or_default();
     if context.pins.is_listed_as(pin, |listed| is_status_current(pin, listed, unix_s())) {

@@ -192,8 +192,8 @@ mod tests {
 
     #[test]
     fn only_a_valid_record_for_the_same_name_replaces_the_uid() {
-        let id_with = |record: String| {
-            let annotations = json!({ names::PINNED_AS: record });
+        let id_with = |annotation: String| {
+            let annotations = json!({ names::PINNED_AS: annotation });
             let pin = json!({
                 "metadata": { "name": "app", "uid": "new", "annotations": annotations },
                 "spec": { "clusterRef": { "name": "demo" }, "name": "image:a" },

@@ -12,8 +12,8 @@ use kube::runtime::controller::Action;
 
 use super::admission::Replacement;
 use super::nodes::{NodeSteps, build_pod, grow_volumes};
-use super::parts::ReconcileParts;
 use super::scaling::{self, DesiredSize};
+use super::tasks::ReconcileTasks;
 use super::{
     admission, adoption, client_tls, departures, earlier_releases, front, get_cluster, machines,
     mirror, renewals, starting, zones,
@@ -87,28 +87,28 @@ pub async fn reconcile(pool: Arc<CachePool>, context: Arc<Context>) -> Result<Ac
         return wait_for_cluster(context, pool, "ClusterNotFounded", remedy).await;
     }
     let _turn = machines::wait_for_turn(context, pool).await;
-    let mut parts = ReconcileParts::new(context, pool);
+    let mut tasks = ReconcileTasks::new(context, pool);
     let mut seen = observe_pool(context, pool, cluster).await?;
-    if adoption::adopt_nodes(&mut parts, cluster, &seen.pods).await {
+    if adoption::adopt_nodes(&mut tasks, cluster, &seen.pods).await {
         seen = observe_pool(context, pool, cluster).await?;
     }
     // Certificates are renewed even if everything else is paused.
-    let has_backlog = renewals::renew(&mut parts, cluster, &seen.pods).await?;
-    departures::sync_cordons(&mut parts, &seen).await;
+    let has_backlog = renewals::renew(&mut tasks, cluster, &seen.pods).await?;
+    departures::sync_cordons(&mut tasks, &seen).await;
     if pool.spec.has_daemon_set() {
         let ensured = async {
             seen.daemon_set =
                 machines::ensure_daemon_set(context, cluster, pool, &seen.pods).await?;
             Ok(())
         };
-        parts.run("DaemonSet", ensured).await;
+        tasks.run("DaemonSet", ensured).await;
     }
     let written = async { zones::write(context, pool, &seen.pods).await.map(|it| seen.zones = it) };
-    parts.run("zones", written).await;
+    tasks.run("zones", written).await;
     let tls_problem = client_tls::check_default(context, cluster).await?;
     let decision = decide(context, cluster, pool, &seen, tls_problem.clone()).await?;
     if observe::may_act(cluster) {
-        ensure_objects(&mut parts, cluster, &seen, &decision).await;
+        ensure_objects(&mut tasks, cluster, &seen, &decision).await;
     }
 
     let mirror_problem = mirror::find_problem(context, pool, &seen.pods, &seen.caller).await;
@@ -116,7 +116,7 @@ pub async fn reconcile(pool: Arc<CachePool>, context: Arc<Context>) -> Result<Ac
     let steps = NodeSteps { context, cluster, pool, seen: &seen };
     let trouble = tls_problem
         .or_else(|| starting::first_problem(seen.now_s, cluster, &seen.pods, &seen.volumes))
-        .or(parts.refused)
+        .or(tasks.refused)
         .or_else(|| steps.find_failure(plan))
         .or_else(|| decision.problem.clone())
         .or_else(|| context.last_failure(pool, ""))
@@ -129,7 +129,7 @@ pub async fn reconcile(pool: Arc<CachePool>, context: Arc<Context>) -> Result<Ac
     let gates = plan.blocked().map(|blocked| blocked.by.to_string()).collect();
     context.metrics.set_waiting("CachePool", &namespace, &pool.name_any(), gates);
     let idle =
-        plan.is_done() && decision.is_ready() && pool.spec.autoscaling.is_none() && !parts.failed;
+        plan.is_done() && decision.is_ready() && pool.spec.autoscaling.is_none() && !tasks.failed;
     Ok(Action::requeue(match (has_backlog, idle) {
         (true, _) => BACKLOG_WAIT,
         (false, false) => BUSY_WAIT,
@@ -196,28 +196,28 @@ async fn decide(
 /// pool. With `perMachine` it has no disruption budget, which would keep autoscalers from removing
 /// any Kubernetes node while one node is missing.
 async fn ensure_objects(
-    parts: &mut ReconcileParts<'_, CachePool>,
+    tasks: &mut ReconcileTasks<'_, CachePool>,
     cluster: &CacheCluster,
     seen: &PoolSnapshot,
     decision: &PoolDecision,
 ) {
-    let context = parts.context;
-    let pool = parts.object;
-    let name = parts.object.name_any();
+    let context = tasks.context;
+    let pool = tasks.object;
+    let name = tasks.object.name_any();
     let size = decision.desired.size;
     let ready = decision.facts.ready().count();
     let budget = (!pool.spec.per_machine).then(|| shared::pool_budget(pool, size, ready));
     let applied = context.ensure_or_delete(pool, &name, budget);
-    parts.run("budget", async { applied.await.during("apply the pool's budget") }).await;
+    tasks.run("budget", async { applied.await.during("apply the pool's budget") }).await;
     if !pool.spec.has_daemon_set() {
         let set = names::daemon_set(&name);
         let deleted = context.ensure_or_delete(pool, &set, None::<DaemonSet>);
-        parts.run("DaemonSet", async { deleted.await.during("delete the pool's DaemonSet") }).await;
+        tasks.run("DaemonSet", async { deleted.await.during("delete the pool's DaemonSet") }).await;
     } else if seen.count_unknown_pods() > 0 {
-        parts.run("placeholders", earlier_releases::delete_placeholders(context, pool)).await;
+        tasks.run("placeholders", earlier_releases::delete_placeholders(context, pool)).await;
     }
-    parts.run("volumes", grow_volumes(context, pool, seen, &decision.facts)).await;
-    front::ensure(parts, cluster).await;
+    tasks.run("volumes", grow_volumes(context, pool, seen, &decision.facts)).await;
+    front::ensure(tasks, cluster).await;
 }
 
 /// Reports in the pool's status that it waits for its cluster, and changes nothing else.

@@ -20,7 +20,7 @@ use shoal_http::config::client_credentials::is_known_login;
 use shoal_http::config::ownership::find_owner;
 
 use super::applied_routes;
-use super::front::ROUTES_PART;
+use super::front::ROUTES_TASK;
 use super::listed::{self, SiteList, SitesByName};
 use crate::context::{ConditionReason, Context, KubeResultExt, Result};
 use crate::crd::front::ServiceType;
@@ -264,7 +264,7 @@ async fn inspect(
     for pool in &pools {
         let applied = applied_routes::read_hosts(context, pool).await?;
         let name = pool.metadata.name.as_deref().unwrap_or_default();
-        let failure = context.last_failure(pool, ROUTES_PART).map(|(_, message)| message);
+        let failure = context.last_failure(pool, ROUTES_TASK).map(|(_, message)| message);
         let wanted = pool.spec.has_routes().then_some(&*wanted);
         exposure.add_pool(name, hosts, wanted, &applied, failure);
         let mut foreign = applied.iter().filter(|it| it.starts_with('*') && !hosts.contains(*it));

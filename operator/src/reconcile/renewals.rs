@@ -8,7 +8,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 
-use super::parts::ReconcileParts;
+use super::tasks::ReconcileTasks;
 use super::{authority, certificates};
 use crate::clock::unix_s;
 use crate::context::Result;
@@ -79,19 +79,19 @@ impl Renewals {
 
 /// Issues or renews the certificates that are due. Returns whether more are waiting to be read.
 pub(super) async fn renew(
-    parts: &mut ReconcileParts<'_, CachePool>,
+    tasks: &mut ReconcileTasks<'_, CachePool>,
     cluster: &CacheCluster,
     all: &Pods,
 ) -> Result<bool> {
-    let context = parts.context;
-    let pool = parts.object;
+    let context = tasks.context;
+    let pool = tasks.object;
     let since_s = authority::read(context, cluster).await?.map_or(0, |ca| ca.since_s);
     if pool.spec.has_daemon_set() || all.values().any(|pod| pods::is_from_daemon_set(pod)) {
         // The pool outlives its cluster, whose successor has another CA.
         let since_s = since_s.max(cluster.creation_timestamp().map_or(0, |at| at.0.as_second()));
         let group = format!("{}-*", names::daemon_set(&pool.name_any()));
         let shared = certificates::ensure(context, cluster, pool, &group, since_s);
-        parts.run(&group, async { shared.await.map(drop) }).await;
+        tasks.run(&group, async { shared.await.map(drop) }).await;
     }
     let all = all.values().map(Arc::as_ref).filter(|pod| {
         !pods::is_from_daemon_set(pod)
@@ -111,7 +111,7 @@ pub(super) async fn renew(
             Ok(())
         }));
     }
-    parts.run_all(work).await;
+    tasks.run_all(work).await;
     Ok(has_more)
 }
 

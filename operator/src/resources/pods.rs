@@ -65,24 +65,24 @@ pub fn super_node(cluster: &CacheCluster, member: &CacheMember, founds: bool) ->
     let super_spec = &cluster.spec.super_nodes;
     let name = member.name_any();
     let cluster_name = cluster.name_any();
-    let mut parts = PodParts::new(cluster, &name, volume_claim(&name));
+    let mut builder = PodBuilder::new(cluster, &name, volume_claim(&name));
     // Only shown in status.
-    parts.env.push(from_field(ZONE, ZONE_LABEL));
-    parts.set("SHOAL_ROLE", "super");
+    builder.env.push(from_field(ZONE, ZONE_LABEL));
+    builder.set("SHOAL_ROLE", "super");
     let address = names::address(&cluster_name, &names::namespace(cluster), &name);
-    parts.set("SHOAL_ADVERTISE", address.trim_end_matches(":7400"));
-    parts.set_options(&spec.config, &Options::new());
+    builder.set("SHOAL_ADVERTISE", address.trim_end_matches(":7400"));
+    builder.set_options(&spec.config, &Options::new());
     if founds {
-        parts.set("SHOAL_BOOTSTRAP", "true");
+        builder.set("SHOAL_BOOTSTRAP", "true");
         // Pools outlive their CacheCluster, and their nodes must join its successor. The status
         // records whether the tier was founded, so this never replaces a live tier.
-        parts.set("SHOAL_REPLACE_LOST_TIER", "true");
+        builder.set("SHOAL_REPLACE_LOST_TIER", "true");
         // The predecessor may itself have been founded as a replacement. The greatest id covers
         // every tier.
-        parts.set("SHOAL_LOST_TIER", &u64::MAX.to_string());
+        builder.set("SHOAL_LOST_TIER", &u64::MAX.to_string());
     }
     let selector = names::selector(&cluster_name, names::SUPER);
-    let mut pod = parts.spec(
+    let mut pod = builder.spec(
         cluster,
         &spec.image,
         &super_spec.pod,
@@ -106,46 +106,46 @@ pub fn node(cluster: &CacheCluster, pool: &CachePool, name: &str) -> Pod {
         StorageType::Ephemeral => json!({ "emptyDir": { "sizeLimit": spec.storage.size } }),
         StorageType::Volume => volume_claim(name),
     };
-    let mut parts = PodParts::new(cluster, name, data);
+    let mut builder = PodBuilder::new(cluster, name, data);
     if spec.has_daemon_set() {
-        parts.env.push(from_field(ZONE, ZONE_LABEL));
+        builder.env.push(from_field(ZONE, ZONE_LABEL));
         let line = json!({ "fieldPath": format!("metadata.annotations['{}']", names::ZONE_LINE) });
         let source = json!({ "downwardAPI": { "items": [{ "path": "zone", "fieldRef": line }] } });
-        parts.mount("zone", source, ZONE_DIR, true);
-        parts.set("SHOAL_ZONE_FILE", &format!("{ZONE_DIR}/zone"));
+        builder.mount("zone", source, ZONE_DIR, true);
+        builder.set("SHOAL_ZONE_FILE", &format!("{ZONE_DIR}/zone"));
     } else {
         // The operator writes the zone when the pod is scheduled. The container waits for it.
         let zone = json!({ "configMapKeyRef": { "name": names::zones(&pool_name), "key": name } });
-        parts.env.push(json!({ "name": ZONE, "valueFrom": zone }));
+        builder.env.push(json!({ "name": ZONE, "valueFrom": zone }));
     }
-    parts.set("SHOAL_ROLE", "node");
-    parts.env.push(from_field("SHOAL_ADVERTISE", "status.podIP"));
-    parts.set("SHOAL_STOP_WAIT", &format!("{STOP_WAIT_S}s"));
-    parts.set("SHOAL_FINISH_WITHIN", &format!("{}s", cluster.spec.drain.grace_seconds));
-    parts.set(STORE_BUDGET, &store_budget(&spec.storage.size).to_string());
-    parts.set("SHOAL_STORE_MEMORY", &memory(pool).to_string());
-    parts.set_options(&cluster.spec.config, &spec.config);
+    builder.set("SHOAL_ROLE", "node");
+    builder.env.push(from_field("SHOAL_ADVERTISE", "status.podIP"));
+    builder.set("SHOAL_STOP_WAIT", &format!("{STOP_WAIT_S}s"));
+    builder.set("SHOAL_FINISH_WITHIN", &format!("{}s", cluster.spec.drain.grace_seconds));
+    builder.set(STORE_BUDGET, &store_budget(&spec.storage.size).to_string());
+    builder.set("SHOAL_STORE_MEMORY", &memory(pool).to_string());
+    builder.set_options(&cluster.spec.config, &spec.config);
     let mut http = port("http", 8080);
     if let Some(mirror) = &spec.registry_mirror {
         http["hostPort"] = mirror.port.into();
         http["hostIP"] = mirror::LOOPBACK.into();
     }
-    parts.ports.insert(0, http);
+    builder.ports.insert(0, http);
     if let Some(tls) = &cluster.spec.client_tls {
         // The node reads the files again when they change.
-        parts.mount("client-tls", secret(&tls.secret_name), CLIENT_TLS_DIR, true);
-        parts.ports.push(port("https", 8443));
-        parts.set("SHOAL_EDGE_TLS_CERT", &format!("{CLIENT_TLS_DIR}/tls.crt"));
-        parts.set("SHOAL_EDGE_TLS_KEY", &format!("{CLIENT_TLS_DIR}/tls.key"));
+        builder.mount("client-tls", secret(&tls.secret_name), CLIENT_TLS_DIR, true);
+        builder.ports.push(port("https", 8443));
+        builder.set("SHOAL_EDGE_TLS_CERT", &format!("{CLIENT_TLS_DIR}/tls.crt"));
+        builder.set("SHOAL_EDGE_TLS_KEY", &format!("{CLIENT_TLS_DIR}/tls.key"));
         let copies = names::client_certificates(&cluster.name_any())
             .map(|name| json!({ "secret": { "name": name, "optional": true } }));
         let source = json!({ "projected": { "sources": copies, "defaultMode": 0o440 } });
-        parts.mount("more-client-tls", source, MORE_CLIENT_TLS_DIR, true);
-        parts.set("SHOAL_EDGE_TLS_DIR", MORE_CLIENT_TLS_DIR);
+        builder.mount("more-client-tls", source, MORE_CLIENT_TLS_DIR, true);
+        builder.set("SHOAL_EDGE_TLS_DIR", MORE_CLIENT_TLS_DIR);
     }
     let image = spec.image.as_ref().unwrap_or(&cluster.spec.image);
     let memory = MemoryNeed::for_node(cluster, pool);
-    let mut pod = parts.spec(cluster, image, &spec.pod, &spec.resources, memory);
+    let mut pod = builder.spec(cluster, image, &spec.pod, &spec.resources, memory);
     share_machine_disk(pool, &mut pod["containers"][0]);
 
     let mut metadata = names::pool_meta(pool, name.to_owned());
@@ -167,44 +167,44 @@ pub fn node(cluster: &CacheCluster, pool: &CachePool, name: &str) -> Pod {
     object(json!({ "metadata": metadata, "spec": pod }))
 }
 
-/// The parts of a pod that depend on its member.
-struct PodParts {
+/// The settings of a pod that depend on its member.
+struct PodBuilder {
     env: Vec<Value>,
     ports: Vec<Value>,
     volumes: Vec<Value>,
     mounts: Vec<Value>,
 }
 
-impl PodParts {
-    /// The parts that all members have. `data` is the source of the volume with the member's data.
+impl PodBuilder {
+    /// The settings that all members have. `data` is the source of the volume with the member's data.
     fn new(cluster: &CacheCluster, name: &str, data: Value) -> Self {
         let cluster_name = cluster.name_any();
-        let mut parts = Self {
+        let mut builder = Self {
             env: vec![from_field("SHOAL_NAME", "metadata.name")],
             ports: vec![port("cluster", 7400), port("admin", 9400)],
             volumes: Vec::new(),
             mounts: Vec::new(),
         };
-        parts.mount("data", data, DATA_DIR, false);
-        parts.mount("tmp", json!({ "emptyDir": {} }), "/tmp", false);
+        builder.mount("data", data, DATA_DIR, false);
+        builder.mount("tmp", json!({ "emptyDir": {} }), "/tmp", false);
         let config = json!({ "configMap": { "name": names::config_map(&cluster_name) } });
-        parts.mount("config", config, CONFIG_DIR, true);
+        builder.mount("config", config, CONFIG_DIR, true);
         // The kubelet waits until the secret has these keys.
         let tls = secret_keys(&names::certificate(name), &[CA_KEY, "tls.crt", "tls.key"]);
-        parts.mount("tls", tls, TLS_DIR, true);
+        builder.mount("tls", tls, TLS_DIR, true);
         // Without the operator's token: the configuration has its hash.
         let shared = secret_keys(&names::shared_secret(&cluster_name), &[SECRET_KEY]);
-        parts.mount("shared", shared, SHARED_DIR, true);
+        builder.mount("shared", shared, SHARED_DIR, true);
         // The list exists once the cluster has had a CacheSite.
         let sites =
             json!({ "configMap": { "name": names::sites(&cluster_name), "optional": true } });
-        parts.mount("site-owners", sites, SITE_OWNERS_DIR, true);
-        parts.set("SHOAL_SITE_OWNERS_DIR", SITE_OWNERS_DIR);
+        builder.mount("site-owners", sites, SITE_OWNERS_DIR, true);
+        builder.set("SHOAL_SITE_OWNERS_DIR", SITE_OWNERS_DIR);
         if cluster.spec.tls.admin_https {
-            parts.set("SHOAL_ADMIN_TLS_CERT", &format!("{TLS_DIR}/tls.crt"));
-            parts.set("SHOAL_ADMIN_TLS_KEY", &format!("{TLS_DIR}/tls.key"));
+            builder.set("SHOAL_ADMIN_TLS_CERT", &format!("{TLS_DIR}/tls.crt"));
+            builder.set("SHOAL_ADMIN_TLS_KEY", &format!("{TLS_DIR}/tls.key"));
         }
-        parts
+        builder
     }
 
     /// Sets a variable of the member.
@@ -292,29 +292,29 @@ impl PodParts {
 
 /// Adds the variables, volumes and CA certificates of the options to a pod that is otherwise complete.
 /// The operator's own settings have precedence.
-fn add_options(options: &PodOptions, parts: &mut PodParts) {
+fn add_options(options: &PodOptions, builder: &mut PodBuilder) {
     for (at, volume) in options.volumes.iter().enumerate() {
         let mut source = source(&volume.secret, &volume.config_map, Value::Null);
         let claim = volume.persistent_volume_claim.as_ref();
         source["persistentVolumeClaim"] =
             claim.map_or(Value::Null, |it| json!({ "claimName": it }));
         let read_only = !volume.writable || claim.is_none();
-        parts.mount(&format!("more-{at}"), source, &volume.mount_path, read_only);
+        builder.mount(&format!("more-{at}"), source, &volume.mount_path, read_only);
     }
     let mut folders = IMAGE_CAS.to_owned();
     for (at, bundle) in options.ca_bundles.iter().enumerate() {
         let items = json!([{ "key": bundle.key, "path": format!("ca-{at}.pem") }]);
         let folder = format!("{CA_DIR}/{at}");
         let source = source(&bundle.secret, &bundle.config_map, items);
-        parts.mount(&format!("ca-{at}"), source, &folder, true);
+        builder.mount(&format!("ca-{at}"), source, &folder, true);
         folders = format!("{folders}:{folder}");
     }
     if !options.ca_bundles.is_empty() {
-        parts.set("SSL_CERT_DIR", &folders);
+        builder.set("SSL_CERT_DIR", &folders);
     }
     for variable in &options.env {
-        if !parts.env.iter().any(|own| own["name"] == *variable.name) {
-            parts.env.push(json!(variable));
+        if !builder.env.iter().any(|own| own["name"] == *variable.name) {
+            builder.env.push(json!(variable));
         }
     }
 }

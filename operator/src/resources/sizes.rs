@@ -157,9 +157,10 @@ pub fn parse_bytes(quantity: &str) -> u64 {
         Some(base.pow(power))
     });
     let factor = factor.unwrap_or_default();
-    let (whole, part) = number.split_once('.').unwrap_or((number, ""));
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     let whole: u64 = whole.parse().unwrap_or_default();
-    let thousandths: u64 = format!("{part:0<3}").get(..3).and_then(|p| p.parse().ok()).unwrap_or(0);
+    let thousandths: u64 =
+        format!("{fraction:0<3}").get(..3).and_then(|p| p.parse().ok()).unwrap_or(0);
     whole.saturating_mul(factor).saturating_add(factor.saturating_mul(thousandths) / 1_000)
 }
 

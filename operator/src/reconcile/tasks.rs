@@ -1,7 +1,7 @@
-//! Runs the parts of a reconciliation that may fail independently: if a namespace policy refuses
-//! one object, certificates and pods are still created. Each part is retried with its own backoff.
+//! Runs the tasks of a reconciliation that may fail independently: if a namespace policy refuses
+//! one object, certificates and pods are still created. Each task is retried with its own backoff.
 //!
-//! Parts are boxed before they are awaited, which keeps the stack frames of reconcilers small.
+//! Tasks are boxed before they are awaited, which keeps the stack frames of reconcilers small.
 
 use futures::{StreamExt, stream};
 use kube::ResourceExt;
@@ -11,25 +11,25 @@ use super::failures;
 use crate::apply::Writable;
 use crate::context::{ConditionReason, Context, Result};
 
-/// Parts that run at a time.
-const CONCURRENT_PARTS_MAX: usize = 16;
+/// Tasks that run at a time.
+const CONCURRENT_TASKS_MAX: usize = 16;
 
-/// The parts of one reconciliation.
-pub(super) struct ReconcileParts<'a, K> {
+/// The tasks of one reconciliation.
+pub(super) struct ReconcileTasks<'a, K> {
     pub(super) context: &'a Context,
     pub(super) object: &'a K,
     /// The reason of the first failure that should be reported to users.
     pub(super) refused: Option<ConditionReason>,
-    /// A part has failed.
+    /// A task has failed.
     pub(super) failed: bool,
 }
 
-impl<'a, K: Writable> ReconcileParts<'a, K> {
+impl<'a, K: Writable> ReconcileTasks<'a, K> {
     pub(super) fn new(context: &'a Context, object: &'a K) -> Self {
         Self { context, object, refused: None, failed: false }
     }
 
-    /// Runs a part without which the reconciliation cannot continue, unless it is `optional`.
+    /// Runs a task without which the reconciliation cannot continue, unless it is `optional`.
     pub(super) fn require(
         &mut self,
         name: &str,
@@ -46,7 +46,7 @@ impl<'a, K: Writable> ReconcileParts<'a, K> {
         })
     }
 
-    /// Runs the part `name`, unless it is still backing off after a failure.
+    /// Runs the task `name`, unless it is still backing off after a failure.
     pub(super) fn run(
         &mut self,
         name: &str,
@@ -59,19 +59,19 @@ impl<'a, K: Writable> ReconcileParts<'a, K> {
         })
     }
 
-    /// Runs several parts at a time, each with its name.
-    pub(super) async fn run_all(&mut self, parts: Vec<(String, impl Future<Output = Result>)>) {
+    /// Runs several tasks at a time, each with its name.
+    pub(super) async fn run_all(&mut self, tasks: Vec<(String, impl Future<Output = Result>)>) {
         let mut attempts = Vec::new();
-        for (name, work) in parts {
+        for (name, work) in tasks {
             // Boxed, because streams copy their futures on the stack.
             attempts.push(Box::pin(attempt(self.context, self.object, name, Box::pin(work))));
         }
         let outcomes: Vec<_> =
-            stream::iter(attempts).buffered(CONCURRENT_PARTS_MAX).collect().await;
+            stream::iter(attempts).buffered(CONCURRENT_TASKS_MAX).collect().await;
         outcomes.into_iter().for_each(|outcome| self.record(outcome));
     }
 
-    fn record(&mut self, outcome: PartOutcome) {
+    fn record(&mut self, outcome: TaskOutcome) {
         if let Err(why) = outcome {
             self.failed = true;
             self.refused = self.refused.take().or(why);
@@ -80,14 +80,14 @@ impl<'a, K: Writable> ReconcileParts<'a, K> {
 }
 
 /// A failure has a reason unless it is transient.
-type PartOutcome = Result<(), Option<ConditionReason>>;
+type TaskOutcome = Result<(), Option<ConditionReason>>;
 
 async fn attempt<K: Writable>(
     context: &Context,
     object: &K,
     name: String,
     work: impl Future<Output = Result>,
-) -> PartOutcome {
+) -> TaskOutcome {
     if context.remaining_backoff(object, &name).is_some() {
         return Err(context.last_failure(object, &name));
     }
