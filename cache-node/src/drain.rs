@@ -41,7 +41,7 @@ const STALLED_AFTER: Duration = Duration::from_secs(60);
 /// Longest wait for the tier to take this node off the list of witnesses.
 const WITNESS_WAIT: Duration = Duration::from_secs(2);
 
-/// The parts of the node that a drain uses.
+/// The components of the node that a drain uses.
 pub(crate) struct DrainSetup {
     pub(crate) handoff: HandoffRunner,
     /// While this is set, the edge asks clients to go elsewhere.
@@ -65,19 +65,19 @@ pub(crate) struct DrainHandle {
 impl DrainHandle {
     /// Creates the drain; `tasks` runs it.
     pub(crate) fn new(
-        parts: DrainSetup,
+        setup: DrainSetup,
         super_node: Option<watch::Receiver<Option<Arc<SuperNode>>>>,
         tasks: &Tasks,
     ) -> Self {
-        Self { super_node, ..Self::stalled_after(STALLED_AFTER, parts, tasks) }
+        Self { super_node, ..Self::stalled_after(STALLED_AFTER, setup, tasks) }
     }
 
-    fn stalled_after(stalled_after: Duration, parts: DrainSetup, tasks: &Tasks) -> Self {
+    fn stalled_after(stalled_after: Duration, setup: DrainSetup, tasks: &Tasks) -> Self {
         let (wanted, requested) = watch::channel(false);
         let (status_sender, status) = watch::channel(DrainStatus::serving());
         let is_stopping = Arc::<AtomicBool>::default();
         let worker =
-            DrainWorker { parts, status_sender, stalled_after, is_stopping: is_stopping.clone() };
+            DrainWorker { setup, status_sender, stalled_after, is_stopping: is_stopping.clone() };
         let cordoned = watch::Sender::new(false);
         tasks.spawn_until_stopped("drain", worker.run(requested, cordoned.subscribe()));
         Self { wanted, cordoned, is_stopping, status, super_node: None }
@@ -152,7 +152,7 @@ impl DrainHandle {
 
 /// Runs a drain.
 struct DrainWorker {
-    parts: DrainSetup,
+    setup: DrainSetup,
     status_sender: watch::Sender<DrainStatus>,
     stalled_after: Duration,
     is_stopping: Arc<AtomicBool>,
@@ -161,7 +161,7 @@ struct DrainWorker {
 impl DrainWorker {
     async fn run(mut self, mut wanted: watch::Receiver<bool>, mut cordoned: watch::Receiver<bool>) {
         loop {
-            self.parts.handoff.directory.set_draining(*cordoned.borrow_and_update());
+            self.setup.handoff.directory.set_draining(*cordoned.borrow_and_update());
             tokio::select! {
                 Ok(()) = cordoned.changed() => continue,
                 Ok(_) = wanted.wait_for(|wanted| *wanted) => {}
@@ -182,29 +182,29 @@ impl DrainWorker {
 
     fn begin(&mut self) {
         let may_return = self.is_stopping.load(Ordering::Relaxed);
-        self.parts.handoff.priority =
+        self.setup.handoff.priority =
             if may_return { Priority::SpareRoom } else { Priority::EvictAnything };
-        self.parts.handoff.begin();
-        self.parts.handoff.directory.set_draining(true);
-        self.parts.leaving.store(true, Ordering::Relaxed);
-        self.parts.metrics.draining.set(1);
+        self.setup.handoff.begin();
+        self.setup.handoff.directory.set_draining(true);
+        self.setup.leaving.store(true, Ordering::Relaxed);
+        self.setup.metrics.draining.set(1);
         let why = "announcing the drain to the cluster";
-        let objects_left = self.parts.handoff.store.usage().objects as u64;
+        let objects_left = self.setup.handoff.store.usage().objects as u64;
         self.status_sender
             .send_replace(DrainStatus { objects_left, ..DrainStatus::new("draining", why) });
     }
 
     fn end(&self) {
-        self.parts.leaving.store(false, Ordering::Relaxed);
-        self.parts.metrics.draining.set(0);
-        self.parts.metrics.objects_left.set(0);
+        self.setup.leaving.store(false, Ordering::Relaxed);
+        self.setup.metrics.draining.set(0);
+        self.setup.metrics.objects_left.set(0);
         self.status_sender.send_replace(DrainStatus::serving());
     }
 
     /// Hands off stored and newly stored objects until the future is dropped.
     async fn drain(&mut self) {
-        let store = self.parts.handoff.store.clone();
-        let directory = &self.parts.handoff.directory;
+        let store = self.setup.handoff.store.clone();
+        let directory = &self.setup.handoff.directory;
         let me = directory.node_id();
         let mut view = directory.watch_view();
         let known = |view: &ClusterView| view.member(me).is_some_and(|member| member.draining);
@@ -216,13 +216,13 @@ impl DrainWorker {
                 status.why = why.to_owned();
             });
             let _ = view.wait_for(known).await;
-            self.parts.handoff.begin();
+            self.setup.handoff.begin();
         }
         // The other nodes must first stop counting on this node's copies.
         tokio::time::sleep(POLL_INTERVAL).await;
         let _ = tokio::time::timeout(
             WITNESS_WAIT,
-            self.parts.handoff.directory.wait_until_no_witness(),
+            self.setup.handoff.directory.wait_until_no_witness(),
         )
         .await;
         loop {
@@ -245,12 +245,12 @@ impl DrainWorker {
                     status.objects_left = 0;
                     status.stalled = false;
                 });
-                self.parts.metrics.objects_left.set(0);
+                self.setup.metrics.objects_left.set(0);
                 while is_current() && self.find_unfinished().is_none() {
                     tokio::time::sleep(POLL_INTERVAL).await;
                 }
                 self.status_sender.send_modify(|status| "draining".clone_into(&mut status.state));
-                self.parts.handoff.begin();
+                self.setup.handoff.begin();
             }
         }
     }
@@ -258,10 +258,10 @@ impl DrainWorker {
     /// Describes what other tasks must finish first. The keeper of pins places their copies by itself as
     /// soon as this node drains.
     fn find_unfinished(&self) -> Option<&'static str> {
-        if !(self.parts.are_pins_placed)() {
+        if !(self.setup.are_pins_placed)() {
             return Some("pinned objects are being placed on nodes with room in their pin quota");
         }
-        (self.parts.handoff.directory.count_pending_invalidations() > 0)
+        (self.setup.handoff.directory.count_pending_invalidations() > 0)
             .then_some("invalidations wait for the tier")
     }
 
@@ -269,7 +269,7 @@ impl DrainWorker {
         while let Some(why) = self.find_unfinished() {
             self.status_sender.send_modify(|status| {
                 why.clone_into(&mut status.why);
-                status.stalled = self.parts.handoff.idle() > self.stalled_after;
+                status.stalled = self.setup.handoff.idle() > self.stalled_after;
             });
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -278,7 +278,7 @@ impl DrainWorker {
     /// Goes through the store once, without a time limit.
     async fn hand_off_all(&mut self) {
         let Self {
-            parts: DrainSetup { handoff, metrics, .. }, status_sender, stalled_after, ..
+            setup: DrainSetup { handoff, metrics, .. }, status_sender, stalled_after, ..
         } = self;
         let report = |handoff: &HandoffRunner, progress| match progress {
             HandoffProgress::Safe { copied_bytes: None } => {}

@@ -174,9 +174,9 @@ impl ContentCalls {
         call: &ControlCall,
     ) -> Result<CheckedPurge, ControlError> {
         if purge.get("name").is_none() {
-            return self.plan(ControlCall::parse_part(purge)?, call).map(CheckedPurge::Planned);
+            return self.plan(ControlCall::parse_value(purge)?, call).map(CheckedPurge::Planned);
         }
-        let spec: NameSpec = ControlCall::parse_part(purge)?;
+        let spec: NameSpec = ControlCall::parse_value(purge)?;
         let expander = self.check_name(&spec, login)?;
         if !is_name(&spec.name) {
             check_url(&spec.name).map_err(invalid_url_error)?;
@@ -372,7 +372,7 @@ impl ContentCalls {
     /// The ids of pins, with their names if the caller may list pins.
     async fn describe_pins(&self, serials: &BTreeSet<u64>, call: &ControlCall) -> Vec<Value> {
         let find =
-            |serial: &u64| self.directory.read_pins(|pins| pins.records().get(*serial).cloned());
+            |serial: &u64| self.directory.read_pins(|pins| pins.rows().get(*serial).cloned());
         if serials.iter().any(|serial| find(serial).is_none())
             && let Err(error) = self.directory.update_pins().await
         {
@@ -381,9 +381,9 @@ impl ContentCalls {
         let may_read = call.authorize_as(Verb::Read, Target::Everything).is_ok();
         let sealer = Sealer::new(self.secret.as_bytes());
         let sites = self.sites.get();
-        let pins = serials.iter().filter_map(find).map(|record| {
-            let description = decrypt_description(&sealer, &record);
-            let name = may_read.then(|| redact_pin_name(&sites, &record, &description.name));
+        let pins = serials.iter().filter_map(find).map(|pin_row| {
+            let description = decrypt_description(&sealer, &pin_row);
+            let name = may_read.then(|| redact_pin_name(&sites, &pin_row, &description.name));
             json!({ "id": description.id, "name": name })
         });
         pins.collect()

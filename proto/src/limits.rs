@@ -11,7 +11,7 @@ pub const RPC_MESSAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
 pub const CHUNK_BYTES_MIN: u32 = 256 * 1024;
 /// Chunk size of larger bodies, in bytes.
 pub const CHUNK_BYTES_MAX: u32 = 1024 * 1024;
-/// Longest body that is cut into chunks of [`CHUNK_BYTES_MIN`], in bytes.
+/// Longest body that is split into chunks of [`CHUNK_BYTES_MIN`], in bytes.
 pub const SMALL_CHUNK_BODY_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 /// Maximum number of chunks of one object; keeps its manifest within one message.
 pub const CHUNKS_MAX: u32 = 65_536;
@@ -49,10 +49,10 @@ pub const CLUSTER_ID_BYTES_MAX: usize = 64;
 pub const ADDRESS_BYTES_MAX: usize = 256;
 /// Maximum number of members of a cluster.
 pub const MEMBERS_MAX: usize = 10_000;
-/// Longest part of a change of the view, in bytes. Larger changes are sent in several parts. Both
+/// Longest piece of a change of the view, in bytes. Larger changes are sent in several pieces. Both
 /// sides of a session keep buffers of this size.
 pub const VIEW_PIECE_BYTES_MAX: usize = 32 * 1024;
-/// Maximum number of parts of one change of the view.
+/// Maximum number of pieces of one change of the view.
 pub const VIEW_PIECES_MAX: usize = 1_024;
 
 /// Maximum number of holders in one reply.
@@ -78,7 +78,7 @@ pub const LEASE_CALLS_AT_ONCE_MAX: usize = 256;
 /// Fences that super-nodes and witnesses keep for absent nodes. A URL's purge has two, so these last
 /// for 100 minutes of ten purges per second.
 pub const FENCES_KEPT_MAX: usize = 120_000;
-/// Fences in the part of the index that replicas compare, and in one page of a longer list. Replicas
+/// Fences in the piece of the index that replicas compare, and in one page of a longer list. Replicas
 /// of all releases must use the same number.
 pub const FENCES_MAX: usize = 8_192;
 /// Most pages of missed fences before a welcome or a vote.
@@ -109,7 +109,7 @@ pub const PIN_COPIES_MAX: u32 = 16;
 pub const PIN_PAGE_OBJECTS_MAX: usize = 256;
 /// Longest sealed description of a pin, and longest sealed error, in bytes.
 pub const PIN_SEALED_BYTES_MAX: usize = 4 * 1024;
-/// Maximum number of records of pins in one reply.
+/// Maximum number of pin rows in one reply.
 pub const PIN_ROWS_PER_READ_MAX: usize = 256;
 /// Maximum number of pages of pins in one reply.
 pub const PIN_PAGES_PER_READ_MAX: usize = 64;

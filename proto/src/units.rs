@@ -109,8 +109,8 @@ fn scaled(number: &str, factor: u64) -> Option<u64> {
     }
     let whole = whole.parse::<u128>().ok()?.checked_mul(u128::from(factor))?;
     let scale = 10u128.pow(u32::try_from(decimals.len()).ok()?);
-    let part = decimals.parse::<u128>().ok()? * u128::from(factor) / scale;
-    u64::try_from(whole.checked_add(part)?).ok()
+    let fraction = decimals.parse::<u128>().ok()? * u128::from(factor) / scale;
+    u64::try_from(whole.checked_add(fraction)?).ok()
 }
 
 #[cfg(test)]

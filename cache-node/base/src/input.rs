@@ -2,7 +2,7 @@
 //! read here, so that each is accepted as editors, spreadsheets and shells save it.
 //!
 //! Invariants: the text is UTF-8 without a byte order mark, whatever the file was; a file over its limit
-//! is refused, never cut; errors do not contain the text, which may be secret.
+//! is refused, never truncated; errors do not contain the text, which may be secret.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_over_its_limit_is_refused_and_never_cut() {
+    fn a_file_over_its_limit_is_refused_and_never_truncated() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("list");
         std::fs::write(&path, "12345").unwrap();

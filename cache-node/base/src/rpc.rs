@@ -8,8 +8,8 @@ mod lane;
 mod lane_socket;
 mod listener;
 mod probe;
-mod record;
 mod refusals;
+mod traced_call;
 mod unbuffered;
 
 use std::collections::HashMap;
@@ -30,14 +30,14 @@ pub use lane::{LANE, Lane, LaneCaller, LaneConnector, LaneEnd, OBJECT_LANE, Serv
 pub use lane_socket::{LaneSocket, ReceiveWatermark};
 pub use listener::{ClusterListener, serve_at};
 pub use probe::probe_certificate_refusal;
-pub use record::Channel;
 pub use refusals::RefusalRecorder;
+pub use traced_call::Channel;
 pub use unbuffered::{UnbufferedStream, respond_unbuffered};
 
 use crate::tasks::Tasks;
 use crate::tls::{HTTP2, Security, claims_name};
 use connector::{ChannelConnector, parse_expected_name};
-use record::{RecordingLayer, Side};
+use traced_call::{RecordingLayer, Side};
 
 /// The ALPN name of gRPC for control calls. A member that does not know it selects `h2`.
 const CONTROL: &[u8] = b"shoal-control/1";

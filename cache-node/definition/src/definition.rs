@@ -72,8 +72,8 @@ fn check_key(key: &str, value: &Value) -> Option<SiteFault> {
     let mut site = minimal_site("a");
     site[key] = value.clone();
     let error = serde_json::from_value::<SiteConfig>(site).err()?.to_string();
-    let (path, part) =
-        locate_invalid_part(key, value).unwrap_or_else(|| (key.to_owned(), value.clone()));
+    let (path, culprit) =
+        locate_invalid_value(key, value).unwrap_or_else(|| (key.to_owned(), value.clone()));
     if key.ends_with("_headers") {
         // The value is not shown: some headers are credentials for the origin.
         let remedy = expected(&error).unwrap_or_else(|| HEADERS_FORM.to_owned());
@@ -83,12 +83,12 @@ fn check_key(key: &str, value: &Value) -> Option<SiteFault> {
     let table = if table.is_empty() { String::new() } else { format!("{table}.") };
     let remedy =
         unknown_field(&table, leaf_key, &error).or_else(|| expected(&error)).unwrap_or(error);
-    Some(SiteFault::new(&path, part, remedy))
+    Some(SiteFault::new(&path, culprit, remedy))
 }
 
 /// The innermost invalid part of a key's value, and its path, such as `ttl.default_s`. It is found
 /// through the span of a TOML error, so values that TOML cannot express give `None`.
-fn locate_invalid_part(key: &str, value: &Value) -> Option<(String, Value)> {
+fn locate_invalid_value(key: &str, value: &Value) -> Option<(String, Value)> {
     let mut site = minimal_site("a");
     site.as_object_mut()?.remove(key);
     // Written on one line, the value's span includes all of its parts.
@@ -97,8 +97,8 @@ fn locate_invalid_part(key: &str, value: &Value) -> Option<(String, Value)> {
     let root = DeTable::parse(&text).ok()?;
     let mut table = Spanned::new(root.span(), DeValue::Table(root.into_inner()));
     let error = SiteConfig::deserialize(ValueDeserializer::from(table.clone())).err()?;
-    let (path, part) = take_key_at(&mut table, error.span()?.start)?;
-    Some((path.join("."), Value::deserialize(ValueDeserializer::from(part)).ok()?))
+    let (path, culprit) = take_key_at(&mut table, error.span()?.start)?;
+    Some((path.join("."), Value::deserialize(ValueDeserializer::from(culprit)).ok()?))
 }
 
 /// Rewords serde's unknown-field `error` for the setting `own`, and suggests the nearest key in
@@ -279,7 +279,7 @@ mod tests {
 
     #[test]
     fn a_fault_inside_a_table_is_named_by_its_whole_path() {
-        for (key, value, field, part, remedy) in [
+        for (key, value, field, culprit, remedy) in [
             (
                 "ttl",
                 json!({ "defaults_s": 3 }),
@@ -324,7 +324,7 @@ mod tests {
                 [one] => (one.field.as_str(), one.value.trim_matches('"'), one.remedy.as_str()),
                 _ => panic!("{value}: {found:?}"),
             };
-            assert_eq!((found.0, found.1), (field, part), "{value}");
+            assert_eq!((found.0, found.1), (field, culprit), "{value}");
             assert!(found.2.contains(remedy), "{value}: {found:?}");
         }
     }

@@ -77,7 +77,7 @@ pub fn compare(keys: &Map<String, Value>) -> Vec<PresetDifference> {
         _ => vec![key],
     });
     let differences = paths.filter(|key| key != "origin").filter_map(|key| {
-        let at = |keys: &Value| key.split('.').fold(keys, |keys, part| &keys[part]).clone();
+        let at = |keys: &Value| key.split('.').fold(keys, |keys, segment| &keys[segment]).clone();
         let current = at(&site);
         let preset = at(&current_preset);
         let is_user_set = earlier_defaults.iter().all(|keys| at(keys) != current);

@@ -257,21 +257,21 @@ mod tests {
         #[test]
         fn any_range_matches_that_part_of_the_object(offset in 0_u64..5200, len in 0_usize..700) {
             let all = whole(9, "/o/5000/r");
-            let mut part = vec![0; len];
-            let got = ContentGenerator::new(9).read("/o/5000/r", offset, &mut part).unwrap();
+            let mut slice = vec![0; len];
+            let got = ContentGenerator::new(9).read("/o/5000/r", offset, &mut slice).unwrap();
             let start = usize::try_from(offset).unwrap().min(all.len());
             let end = (start + len).min(all.len());
-            prop_assert_eq!(&part[..got], &all[start..end]);
+            prop_assert_eq!(&slice[..got], &all[start..end]);
         }
 
         #[test]
-        fn consecutive_reads_match_one_whole_read(cuts in proptest::collection::vec(1_usize..900, 1..12)) {
+        fn consecutive_reads_match_one_whole_read(piece_lengths in proptest::collection::vec(1_usize..900, 1..12)) {
             let content = ContentGenerator::new(4);
             let object = ObjectName::parse("/o/5000/s").unwrap();
             let mut reader = content.open(&object, 0);
             let mut joined = Vec::new();
-            for cut in cuts {
-                let mut piece = vec![0; cut];
+            for piece_length in piece_lengths {
+                let mut piece = vec![0; piece_length];
                 let len = reader.read(&mut piece);
                 joined.extend_from_slice(&piece[..len]);
             }

@@ -9,8 +9,8 @@ pub fn decode(text: &str) -> Vec<u8> {
 
 /// The `name=value` pairs of a query, names and values still encoded; a bare name has value "".
 pub fn pairs(query: &str) -> impl Iterator<Item = (&str, &str)> {
-    let parts = query.split('&').filter(|part| !part.is_empty());
-    parts.map(|part| part.split_once('=').unwrap_or((part, "")))
+    let parameters = query.split('&').filter(|parameter| !parameter.is_empty());
+    parameters.map(|parameter| parameter.split_once('=').unwrap_or((parameter, "")))
 }
 
 #[cfg(test)]

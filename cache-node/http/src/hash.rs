@@ -1,12 +1,12 @@
-//! PURE. Keyed hashes of several parts.
+//! PURE. Keyed hashes of several fields.
 
 use blake3::Hasher;
 use shoal_proto::ObjectKey;
 
-/// Adds a part with a length prefix, so that different sequences of parts never hash the same
+/// Adds a field with a length prefix, so that different sequences of fields never hash the same
 /// bytes.
-pub(crate) fn add_part(hasher: &mut Hasher, part: &[u8]) {
-    hasher.update(&(part.len() as u64).to_le_bytes()).update(part);
+pub(crate) fn add_field(hasher: &mut Hasher, field: &[u8]) {
+    hasher.update(&(field.len() as u64).to_le_bytes()).update(field);
 }
 
 /// The hash as a cache key.

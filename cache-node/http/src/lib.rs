@@ -22,7 +22,7 @@
 //! | `config` | the settings of a site, and their validation |
 //! | `message` | headers, dates, ranges and digests |
 //! | `uri` | origin addresses, request targets and references |
-//! | `hash` | keyed hashes of several parts |
+//! | `hash` | keyed hashes of several fields |
 //! | `byte_set` | sets of bytes as tables |
 //!
 //! Where the RFCs leave a choice, Shoal uses no heuristic freshness, does not store `Set-Cookie`

@@ -44,20 +44,20 @@ impl fmt::Debug for Pages {
 }
 
 impl Pages {
-    /// Copies `parts` into one mapping, which uses a huge page if they fill one. `guard` is dropped
-    /// together with the last part.
+    /// Copies `pieces` into one mapping, which uses a huge page if they fill one. `guard` is dropped
+    /// together with the last piece.
     ///
     /// # Errors
     /// When the system is out of memory.
-    pub fn copy<T: Send + 'static>(parts: &[Bytes], guard: T) -> io::Result<Vec<Self>> {
-        let mut memory = MmapMut::map_anon(parts.iter().map(Bytes::len).sum())?;
+    pub fn copy<T: Send + 'static>(pieces: &[Bytes], guard: T) -> io::Result<Vec<Self>> {
+        let mut memory = MmapMut::map_anon(pieces.iter().map(Bytes::len).sum())?;
         // Sending also works without huge pages, only slower.
         let _ = memory.advise(Advice::HugePage);
-        let mut ranges = Vec::with_capacity(parts.len());
+        let mut ranges = Vec::with_capacity(pieces.len());
         let mut start = 0;
-        for part in parts {
-            let range = start..start + part.len();
-            memory[range.clone()].copy_from_slice(part);
+        for piece in pieces {
+            let range = start..start + piece.len();
+            memory[range.clone()].copy_from_slice(piece);
             start = range.end;
             ranges.push(range);
         }
@@ -115,9 +115,9 @@ mod tests {
     #[test]
     fn pages_equal_their_parts_and_are_freed_together() {
         let guard = Arc::new(());
-        let parts = [Bytes::from(vec![1; 5000]), Bytes::from_static(b"second")];
-        let mut pages = Pages::copy(&parts, Arc::clone(&guard)).unwrap();
-        assert!(pages.iter().zip(&parts).all(|(pages, part)| pages.bytes() == part));
+        let pieces = [Bytes::from(vec![1; 5000]), Bytes::from_static(b"second")];
+        let mut pages = Pages::copy(&pieces, Arc::clone(&guard)).unwrap();
+        assert!(pages.iter().zip(&pieces).all(|(pages, piece)| pages.bytes() == piece));
         pages.pop();
         assert_eq!(Arc::strong_count(&guard), 2);
         drop(pages);

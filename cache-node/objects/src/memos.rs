@@ -1,4 +1,4 @@
-//! *Memos*: small objects that nodes write themselves, such as public records and aborted downloads.
+//! *Memos*: small objects that nodes write themselves, such as records and aborted downloads.
 //! All nodes can find them, they survive restarts, and purges cover them.
 
 use std::sync::Arc;

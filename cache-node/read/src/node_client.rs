@@ -222,7 +222,7 @@ impl NodeClient {
     /// Reads a document of at most `bytes_max`, also after decompression.
     ///
     /// # Errors
-    /// When there is no complete response. A longer body is cut after `bytes_max + 1`.
+    /// When there is no complete response. A longer body is truncated after `bytes_max + 1`.
     pub async fn read_document(
         &self,
         url: &ResolvedUrl,

@@ -59,7 +59,7 @@ pub struct PendingEvent<'a> {
     _call: Option<watch::Receiver<()>>,
 }
 
-fn cut(text: &str, bytes_max: usize) -> String {
+fn shorten(text: &str, bytes_max: usize) -> String {
     text[..text.floor_char_boundary(bytes_max)].to_owned()
 }
 
@@ -95,14 +95,14 @@ impl HistoryWriter {
     ) -> HistoryEvent {
         let sealer = if target.is_empty() { None } else { self.sealer.as_ref() };
         let sealed = sealer
-            .and_then(|it| it.seal_message(&SEALING_KEY, &cut(target, TARGET_BYTES_MAX)).ok());
+            .and_then(|it| it.seal_message(&SEALING_KEY, &shorten(target, TARGET_BYTES_MAX)).ok());
         HistoryEvent {
             id: clock::random_u64().unwrap_or_default(),
             time_ms: clock::wall_ms(),
-            caller: cut(caller, NAME_BYTES_MAX),
+            caller: shorten(caller, NAME_BYTES_MAX),
             member: self.member.clone(),
             action: action.to_owned(),
-            subject: cut(subject, NAME_BYTES_MAX),
+            subject: shorten(subject, NAME_BYTES_MAX),
             sealed_target: sealed.unwrap_or_default(),
             result: "unknown".to_owned(),
             ..HistoryEvent::default()

@@ -469,13 +469,13 @@ async fn look_up(
 async fn read(edge: &Edge, request: Want) -> shoal_objects::Result<Fetched> {
     let ranged = request.range.is_some().then(|| request.clone());
     let fetched = edge.read_path.reader.get(request).await?;
-    let (Some(whole), Fetched::Pass(part)) = (ranged, &fetched) else { return Ok(fetched) };
-    let needs_whole = filters::transforms(&whole.site, 200, &part.headers)
-        || pass::is_ambiguous_part(&whole.site, &whole.conditions, part);
-    if part.status != StatusCode::PARTIAL_CONTENT || !needs_whole {
+    let (Some(whole), Fetched::Pass(partial)) = (ranged, &fetched) else { return Ok(fetched) };
+    let needs_whole = filters::transforms(&whole.site, 200, &partial.headers)
+        || pass::is_ambiguous_range(&whole.site, &whole.conditions, partial);
+    if partial.status != StatusCode::PARTIAL_CONTENT || !needs_whole {
         return Ok(fetched);
     }
-    // The part holds a permit of the budget.
+    // The partial response holds a permit of the budget.
     drop(fetched);
     Box::pin(edge.read_path.reader.get(whole.without_range())).await
 }

@@ -48,15 +48,15 @@ impl ControlCall {
     pub fn parse_body<T: for<'de> Deserialize<'de>>(&self) -> Result<T, ControlError> {
         // A missing body is treated as an empty object.
         let body = if self.body.is_null() { json!({}) } else { self.body.clone() };
-        Self::parse_part(body)
+        Self::parse_value(body)
     }
 
     /// A part of a body as `T`.
     ///
     /// # Errors
-    /// `invalid` if the part has another form.
-    pub fn parse_part<T: for<'de> Deserialize<'de>>(part: Value) -> Result<T, ControlError> {
-        serde_json::from_value(part).map_err(|error| {
+    /// `invalid` if the value has another form.
+    pub fn parse_value<T: for<'de> Deserialize<'de>>(value: Value) -> Result<T, ControlError> {
+        serde_json::from_value(value).map_err(|error| {
             let remedy = "send one JSON object with the keys that this call takes";
             let error = error.to_string();
             let error = wording::expected(&error).unwrap_or(error);

@@ -199,7 +199,7 @@ impl PinCounts {
             (self.failed, "failed"),
         ];
         let counts = counts.iter().filter(|(count, _)| *count > 0);
-        let parts: Vec<_> = counts.map(|(count, state)| format!("{count} {state}")).collect();
-        (!parts.is_empty()).then(|| format!("pins: {}", parts.join(", ")))
+        let phrases: Vec<_> = counts.map(|(count, state)| format!("{count} {state}")).collect();
+        (!phrases.is_empty()).then(|| format!("pins: {}", phrases.join(", ")))
     }
 }

@@ -270,12 +270,12 @@ mod tests {
         assert!(of_site.allows(Verb::Purge, Target::Path("docs", "/a/b")));
         assert!(!of_site.allows(Verb::Purge, Target::Site("apt")));
         assert!(!of_site.allows(Verb::Purge, Target::Everything));
-        let of_part = caller(&["purge:site=docs:prefix=/a/"]);
-        assert!(of_part.allows(Verb::Purge, Target::Path("docs", "/a/b")));
+        let of_prefix = caller(&["purge:site=docs:prefix=/a/"]);
+        assert!(of_prefix.allows(Verb::Purge, Target::Path("docs", "/a/b")));
         for path in ["/a", "/ab", "/", "/b/a/"] {
-            assert!(!of_part.allows(Verb::Purge, Target::Path("docs", path)), "{path}");
+            assert!(!of_prefix.allows(Verb::Purge, Target::Path("docs", path)), "{path}");
         }
-        assert!(!of_part.allows(Verb::Purge, Target::Site("docs")));
+        assert!(!of_prefix.allows(Verb::Purge, Target::Site("docs")));
         let both = caller(&["read", "purge"]);
         assert!(
             both.allows(Verb::Purge, Target::Everything)

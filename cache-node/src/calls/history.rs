@@ -195,7 +195,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_voter_whose_history_is_rewritten_cut_broken_or_unknown_fails_the_check() {
+    fn a_voter_whose_history_is_rewritten_truncated_broken_or_unknown_fails_the_check() {
         let good = v1::HistoryCheck {
             first_number: 1,
             last_number: 9,

@@ -32,7 +32,7 @@ impl StopCondition {
     }
 }
 
-/// The parts of the member that the call inspects.
+/// The components of the member that the call inspects.
 #[derive(Clone)]
 pub(crate) struct MayStopCall {
     /// The super-node of this process, if it can run one.

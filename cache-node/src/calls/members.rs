@@ -86,8 +86,8 @@ impl MemberCalls {
         let super_node = self.node()?;
         // A call that fails here has proposed nothing, and is not recorded.
         let is_forced = parse_force(call.parameter("force")?)?;
-        let record = super_node.find_down_node(call.name()).await?;
-        if !is_forced && let Some(address) = self.find_running(&super_node, &record.member).await {
+        let entry = super_node.find_down_node(call.name()).await?;
+        if !is_forced && let Some(address) = self.find_running(&super_node, &entry.member).await {
             return Err(running_error(call.name(), address));
         }
         let event = self.history.describe(call.caller(), "members lost", call.name(), "");

@@ -177,7 +177,7 @@ mod tests {
         write_foreign_ca(folder.path(), AUTHORITY_VALID_S, |_| {});
         run_certs(folder.path(), &["node-0"]).unwrap();
         let issued = CertificateDer::from_pem_file(folder.path().join("node-0.pem")).unwrap();
-        assert!(issued.windows(KEY_ID.len()).any(|part| part == KEY_ID));
+        assert!(issued.windows(KEY_ID.len()).any(|window| window == KEY_ID));
     }
 
     #[test]

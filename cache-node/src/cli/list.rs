@@ -158,7 +158,7 @@ fn unquote(line: &str) -> &str {
 /// Splits `items` into batches that fit into one call: at most `count_max` items and
 /// [`CALL_BYTES_MAX`] bytes. A longer item gets a batch of its own.
 pub(super) fn split<T>(items: &[T], count_max: usize, bytes_of: impl Fn(&T) -> usize) -> Vec<&[T]> {
-    let mut parts = Vec::new();
+    let mut batches = Vec::new();
     let mut rest = items;
     while !rest.is_empty() {
         let mut bytes = 0;
@@ -167,11 +167,11 @@ pub(super) fn split<T>(items: &[T], count_max: usize, bytes_of: impl Fn(&T) -> u
             bytes <= CALL_BYTES_MAX
         };
         let count = rest.iter().take(count_max).take_while(fits).count().max(1);
-        let (part, after) = rest.split_at(count);
-        parts.push(part);
+        let (batch, after) = rest.split_at(count);
+        batches.push(batch);
         rest = after;
     }
-    parts
+    batches
 }
 
 /// What is wrong with a URL, as far as that can be checked without the cluster.

@@ -226,10 +226,10 @@ mod tests {
     fn shell_words(line: &str) -> Vec<String> {
         let plain = line.split("  ").next().unwrap_or(line);
         let mut words = Vec::new();
-        for (at, part) in plain.split('\'').enumerate() {
+        for (at, piece) in plain.split('\'').enumerate() {
             match at % 2 {
-                1 => words.push(part.to_owned()),
-                _ => words.extend(part.split_whitespace().map(str::to_owned)),
+                1 => words.push(piece.to_owned()),
+                _ => words.extend(piece.split_whitespace().map(str::to_owned)),
             }
         }
         words.into_iter().take_while(|word| word != ">").collect()

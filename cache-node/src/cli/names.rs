@@ -165,8 +165,8 @@ struct ExpandedRequest {
 }
 
 impl ExpansionReport {
-    pub(super) fn add(&mut self, part: Self) {
-        self.names.extend(part.names);
+    pub(super) fn add(&mut self, other: Self) {
+        self.names.extend(other.names);
     }
 
     pub(super) fn text(&self) -> String {

@@ -110,10 +110,10 @@ fn parse_target_nodes(text: &str) -> Result<Value, String> {
     let mut targets = Map::new();
     let mut nodes = Vec::new();
     if text != "all" {
-        for part in text.split(',') {
-            let (key, value) = match part.split_once('=') {
-                None if !part.is_empty() => {
-                    nodes.push(part);
+        for term in text.split(',') {
+            let (key, value) = match term.split_once('=') {
+                None if !term.is_empty() => {
+                    nodes.push(term);
                     continue;
                 }
                 Some((key @ ("zone" | "pool"), name)) if !name.is_empty() => (key, json!(name)),
@@ -192,8 +192,8 @@ impl PrefetchArgs {
         };
         let login = self.selection.login()?;
         let mut report = ExpansionReport::default();
-        for part in list.entries.chunks(NAMES_MAX) {
-            let names: Vec<_> = part.iter().map(spec).collect();
+        for batch in list.entries.chunks(NAMES_MAX) {
+            let names: Vec<_> = batch.iter().map(spec).collect();
             let body = json!({ "names": names, "login": login });
             report.add(self.control.call(Method::POST, EXPAND_PATH, body).await?);
         }
@@ -201,9 +201,9 @@ impl PrefetchArgs {
     }
 
     /// The body of a call. It has only the keys that it needs, so that older members accept URLs.
-    fn body(&self, part: &[UrlEntry], login: Option<&Value>) -> Value {
+    fn body(&self, batch: &[UrlEntry], login: Option<&Value>) -> Value {
         let (names, urls): (Vec<_>, Vec<_>) =
-            part.iter().map(|entry| entry.url.as_str()).partition(|text| is_name(text));
+            batch.iter().map(|entry| entry.url.as_str()).partition(|text| is_name(text));
         let mut body = json!({ "urls": urls, "to": self.to });
         if !names.is_empty() {
             let spec = |name: &&str| self.selection.spec(name, self.site.as_deref());
@@ -222,17 +222,17 @@ impl PrefetchArgs {
         running_id: &RefCell<Option<String>>,
     ) -> Result<PrefetchReport, CliError> {
         let login = self.selection.login()?;
-        let body = |part: &[UrlEntry]| self.body(part, login.as_ref());
-        let parts = split_into_calls(&list.entries);
+        let body = |batch: &[UrlEntry]| self.body(batch, login.as_ref());
+        let batches = split_into_calls(&list.entries);
         // Names need no separate check: the prefetch call validates them.
         if !has_names(list) {
-            let lines = |part: &[UrlEntry]| part.iter().map(|entry| entry.line).collect();
-            let bodies = parts.iter().map(|part| (body(part), lines(part)));
+            let lines = |batch: &[UrlEntry]| batch.iter().map(|entry| entry.line).collect();
+            let bodies = batches.iter().map(|batch| (body(batch), lines(batch)));
             list.check_calls(&self.control, CHECK_PATH, bodies).await?;
         }
         let mut sum = PrefetchReport::default();
-        for part in parts {
-            let begun: Value = self.control.call(Method::POST, PATH, body(part)).await?;
+        for batch in batches {
+            let begun: Value = self.control.call(Method::POST, PATH, body(batch)).await?;
             let id = begun["id"].as_str().unwrap_or_default();
             running_id.replace(Some(id.to_owned()));
             sum = self.follow(id, sum, list.entries.len() as u64).await?;
@@ -302,15 +302,15 @@ fn split_into_calls(entries: &[UrlEntry]) -> Vec<&[UrlEntry]> {
 }
 
 impl PrefetchReport {
-    fn plus(mut self, part: Self) -> Self {
-        self.total += part.total;
-        self.done += part.done;
-        self.failed += part.failed;
-        self.bytes += part.bytes;
-        self.total_bytes += part.total_bytes;
-        self.ready_bytes += part.ready_bytes;
-        self.cancelled |= part.cancelled;
-        self.failures.extend(part.failures);
+    fn plus(mut self, batch: Self) -> Self {
+        self.total += batch.total;
+        self.done += batch.done;
+        self.failed += batch.failed;
+        self.bytes += batch.bytes;
+        self.total_bytes += batch.total_bytes;
+        self.ready_bytes += batch.ready_bytes;
+        self.cancelled |= batch.cancelled;
+        self.failures.extend(batch.failures);
         self
     }
 }
@@ -417,7 +417,7 @@ mod tests {
         let urls: Vec<_> =
             (0..2 * CALL_URLS_MAX + 1).map(|n| entry(format!("http://d/{n}"))).collect();
         assert_eq!(
-            split_into_calls(&urls).iter().map(|part| part.len()).collect::<Vec<_>>(),
+            split_into_calls(&urls).iter().map(|batch| batch.len()).collect::<Vec<_>>(),
             [2_000, 2_000, 1]
         );
         let long = ["x".repeat(CALL_BYTES_MAX), "y".repeat(10)].map(entry);

@@ -219,8 +219,8 @@ mod tests {
             "Purges may be among them",
             "shoal recover --data-dir /data/s --confirm recover-super-0-1a2b3c4d",
         ];
-        for part in expected {
-            assert!(text.contains(part), "{part:?} is not in:\n{text}");
+        for phrase in expected {
+            assert!(text.contains(phrase), "{phrase:?} is not in:\n{text}");
         }
     }
 }

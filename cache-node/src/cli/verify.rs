@@ -50,7 +50,7 @@ struct VerifiedSuperNode {
     running_digest: Option<String>,
     /// Hash of all records that it has; null without an answer.
     state_digest: Option<String>,
-    /// How many records there are.
+    /// How many rows there are.
     records: Option<u64>,
     /// Milliseconds that hashing them took.
     took_ms: Option<u64>,

@@ -381,17 +381,17 @@ impl SettingsReader<'_> {
         Some(OtlpConfig { endpoint, ratio })
     }
 
-    /// Reads a size whose default takes at most this `part` of the memory.
+    /// Reads a size whose default is at most the memory divided by `divisor`.
     fn read_memory_size(
         &mut self,
         key: &'static str,
         limit_bytes: Option<u64>,
-        part: u64,
+        divisor: u64,
     ) -> Option<u64> {
         let limit_bytes = if self.is_set(key) { None } else { limit_bytes };
         Some(
             self.optional(key, SIZE_EXPECTED, parse_size)?
-                .min(memory::share_bytes(limit_bytes, part)),
+                .min(memory::share_bytes(limit_bytes, divisor)),
         )
     }
 

@@ -121,13 +121,13 @@ mod tests {
     #[test]
     fn problems_never_show_a_password() {
         let wrong = "socks5://me:hunter2@p.test:1";
-        for (proxy, variable, part) in [
+        for (proxy, variable, phrase) in [
             (wrong, "", "expected http://"),
             ("enviroment", "", "environment or off"),
             ("environment", wrong, "HTTP_PROXY is invalid"),
         ] {
             let (_, problems) = read(Some(proxy), &[("HTTP_PROXY", variable)]);
-            assert!(problems.contains(part) && !problems.contains("hunter2"), "{problems}");
+            assert!(problems.contains(phrase) && !problems.contains("hunter2"), "{problems}");
         }
     }
 }

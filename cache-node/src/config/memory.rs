@@ -28,9 +28,9 @@ pub(crate) fn cache_limit_bytes(limit_bytes: u64, role: ConfiguredRole) -> u64 {
     limit_bytes - index_bytes.min(limit_bytes / 2)
 }
 
-/// The largest default of a size that may take this `part` of the limit.
-pub(super) fn share_bytes(limit_bytes: Option<u64>, part: u64) -> u64 {
-    limit_bytes.map_or(u64::MAX, |limit| (limit / part / MIB).max(1) * MIB)
+/// The largest default of a size that may take the limit divided by `divisor`.
+pub(super) fn share_bytes(limit_bytes: Option<u64>, divisor: u64) -> u64 {
+    limit_bytes.map_or(u64::MAX, |limit| (limit / divisor / MIB).max(1) * MIB)
 }
 
 /// The default of `store.memory`, if that is at least `least_bytes` and `nodes` share the machine.
@@ -59,16 +59,16 @@ pub(super) fn check_fit(config: &Config, limit_bytes: u64) -> Option<String> {
     }
     let total = needs.iter().map(|(bytes, _)| *bytes).fold(0, u64::saturating_add);
     let total = sizes::limit_for_budget(total, 0);
-    let parts = needs.iter().filter(|(bytes, _)| *bytes > 0);
-    let parts: Vec<_> =
-        parts.map(|(bytes, what)| format!("{} for {what}", format_size(*bytes))).collect();
+    let shares = needs.iter().filter(|(bytes, _)| *bytes > 0);
+    let shares: Vec<_> =
+        shares.map(|(bytes, what)| format!("{} for {what}", format_size(*bytes))).collect();
     (total > limit_bytes).then(|| {
         format!(
             "this process may use {} of memory, but can need {}: {}; lower these settings, or \
              raise the limit",
             format_size(limit_bytes),
             format_size(total),
-            parts.join(", ")
+            shares.join(", ")
         )
     })
 }

@@ -50,7 +50,7 @@ impl SettingSource {
     }
 }
 
-/// A value, quoted and cut to a readable length; one that is clearly a secret is not shown.
+/// A value, quoted and truncated to a readable length; one that is clearly a secret is not shown.
 fn quote_value(value: &str) -> String {
     if value.contains("-----BEGIN ") {
         return format!("a text of {} characters, not shown: it has a PEM section", value.len());
@@ -59,8 +59,8 @@ fn quote_value(value: &str) -> String {
     if value.chars().count() <= VALUE_CHARS_MAX {
         return format!("{value:?}");
     }
-    let cut: String = value.chars().take(VALUE_CHARS_MAX).collect();
-    format!("{cut:?}…")
+    let shortened: String = value.chars().take(VALUE_CHARS_MAX).collect();
+    format!("{shortened:?}…")
 }
 
 /// Every fault of a configuration.

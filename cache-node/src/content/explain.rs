@@ -48,7 +48,7 @@ impl ContentCalls {
             "target": named.site.key.target(&named.target),
             "bypass": named.site.bypass,
             "key": key.to_string(),
-            "key_parts": explain::list_key_parts(&named),
+            "key_parts": explain::list_key_components(&named),
             "rule": match find_denial(&named.site, &named.target) {
                 Some(message) => format!("A deny rule applies: {message}"),
                 None => explain::describe_rule(&named.site),

@@ -42,7 +42,7 @@ const HEADERS_MAX: usize = 64;
 /// Most keys per lookup, as in the read path.
 const VARIANTS_MAX: u32 = 4;
 
-/// The parts of the node that the content calls use.
+/// The components of the node that the content calls use.
 #[derive(Clone)]
 pub(crate) struct ContentCalls {
     pub(crate) history: Arc<HistoryWriter>,

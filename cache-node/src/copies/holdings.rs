@@ -78,7 +78,7 @@ impl HoldingsReporter {
         }
     }
 
-    /// Reports evictions to the tier. Some are lost if the node falls far behind: a stale record
+    /// Reports evictions to the tier. Some are lost if the node falls far behind: a stale row
     /// costs one failed request.
     async fn announce_evictions(self) {
         let mut evicted = self.store.evictions();
@@ -98,11 +98,11 @@ impl HoldingsReporter {
         loop {
             next_tick(BACKLOG_INTERVAL).await;
             while self.directory.has_session_lease() {
-                let part = self.directory.take_backlog(BACKLOG_BATCH);
-                if part.is_empty() {
+                let batch = self.directory.take_backlog(BACKLOG_BATCH);
+                if batch.is_empty() {
                     break;
                 }
-                let left = self.replay_batch(part).await;
+                let left = self.replay_batch(batch).await;
                 if !left.is_empty() {
                     self.directory.restore_backlog(left);
                     tokio::time::sleep(BACKLOG_RETRY_PAUSE).await;
@@ -112,12 +112,12 @@ impl HoldingsReporter {
     }
 
     /// Reports some changes; returns those that failed.
-    async fn replay_batch(&self, part: BacklogBatch) -> BacklogBatch {
-        let replays = part.changes.into_iter().map(|(key, pending)| async move {
+    async fn replay_batch(&self, batch: BacklogBatch) -> BacklogBatch {
+        let replays = batch.changes.into_iter().map(|(key, pending)| async move {
             (!self.replay_change(key, pending).await).then_some((key, pending))
         });
         let mut failed: Vec<_> = join_all(replays).await.into_iter().flatten().collect();
-        if part.has_overflowed {
+        if batch.has_overflowed {
             for page in pages(&self.store, BACKLOG_BATCH) {
                 if !self.directory.has_session_lease() {
                     return BacklogBatch { changes: failed, has_overflowed: true };

@@ -25,7 +25,7 @@ use super::*;
 const DEADLINE: Duration = Duration::from_secs(20);
 const STALLED_SOON: Duration = Duration::from_millis(50);
 
-async fn parts(dir: &Path, tasks: &Tasks) -> (DrainSetup, StoreWriter) {
+async fn setup(dir: &Path, tasks: &Tasks) -> (DrainSetup, StoreWriter) {
     let m = Metrics::new().unwrap();
     let config = StoreConfig {
         dir: dir.to_owned(),
@@ -107,8 +107,8 @@ async fn until(
 async fn unacknowledged_drain_is_stalled_until_cancelled() {
     let dir = tempfile::tempdir().unwrap();
     let tasks = Tasks::new();
-    let (parts, _) = parts(dir.path(), &tasks).await;
-    let drain = DrainHandle::stalled_after(STALLED_SOON, parts, &tasks);
+    let (setup, _) = setup(dir.path(), &tasks).await;
+    let drain = DrainHandle::stalled_after(STALLED_SOON, setup, &tasks);
     let mut shown = drain.status();
     drain.begin();
     let stalled = until(&mut shown, |status| status.stalled).await;
@@ -123,12 +123,12 @@ async fn unacknowledged_drain_is_stalled_until_cancelled() {
 async fn drain_without_progress_is_stalled() {
     let dir = tempfile::tempdir().unwrap();
     let tasks = Tasks::new();
-    let (parts, writer) = parts(dir.path(), &tasks).await;
+    let (setup, writer) = setup(dir.path(), &tasks).await;
     store_one(&writer).await;
     let (status_sender, mut shown) = watch::channel(DrainStatus::new("draining", ""));
     let stalled_after = STALLED_SOON;
     let is_stopping = Arc::default();
-    let mut worker = DrainWorker { parts, status_sender, stalled_after, is_stopping };
+    let mut worker = DrainWorker { setup, status_sender, stalled_after, is_stopping };
     let stalled = tokio::select! {
         () = worker.hand_off_all() => panic!("the handoff cannot finish"),
         stalled = until(&mut shown, |status| status.stalled) => stalled,

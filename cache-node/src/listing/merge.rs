@@ -1,6 +1,6 @@
 //! PURE. Combines the replies of all nodes into the rows of a listing.
 //!
-//! Size and copies come from the nodes' stores, not from their records, so they include copies on
+//! Size and copies come from the nodes' stores, not from their served names, so they include copies on
 //! nodes that never served the name, and exclude what was evicted or purged.
 
 use std::cmp::Reverse;

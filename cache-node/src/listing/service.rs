@@ -37,7 +37,7 @@ const REPLY_DEADLINE: Duration = Duration::from_secs(5);
 /// Interval at which the names of sites that no longer record them are dropped.
 const SWEEP_EVERY: Duration = Duration::from_secs(5);
 
-/// The parts of a node that listings describe.
+/// The components of a node that listings describe.
 #[derive(Clone)]
 pub(crate) struct ListingService {
     pub(crate) sealer: Sealer,

@@ -51,7 +51,7 @@ const TIER_DEADLINE: Duration = Duration::from_secs(15);
 /// How long everything else may take to end.
 const STOP_DEADLINE: Duration = Duration::from_secs(5);
 
-/// The parts of a caching node.
+/// The components of a caching node.
 struct CacheNode {
     auto: Option<Arc<AutoRole>>,
     sites: Arc<SiteKeeper>,
@@ -136,7 +136,7 @@ pub(super) async fn run(
 }
 
 impl CacheNode {
-    /// Builds all parts. The caller must serve the returned peer service.
+    /// Builds all components. The caller must serve the returned peer service.
     async fn build(
         running: &RunningMember,
         cache: &CacheConfig,
@@ -331,7 +331,7 @@ fn start_pins(
     upkeep: &Upkeep,
     session: &Tasks,
 ) -> Result<Arc<PinKeeper>, NodeError> {
-    let parts = PinKeeperSetup {
+    let setup = PinKeeperSetup {
         directory: directory.clone(),
         store: store.clone(),
         capturer: read_path.capturer.clone(),
@@ -342,7 +342,7 @@ fn start_pins(
         repair_after: running.config.cluster.repair_after,
         metrics: PinMetrics::new(&running.metrics)?,
     };
-    Ok(PinKeeper::start(parts, session))
+    Ok(PinKeeper::start(setup, session))
 }
 
 /// Creates the node's drain, which a task of `session` runs on request.
@@ -355,13 +355,13 @@ fn start_drain(
     session: &Tasks,
 ) -> Result<DrainHandle, NodeError> {
     let pins = pins.clone();
-    let parts = drain::DrainSetup {
+    let setup = drain::DrainSetup {
         handoff,
         leaving: edge.leaving.clone(),
         are_pins_placed: Box::new(move || pins.is_handed_off()),
         metrics: DrainMetrics::new(&running.metrics)?,
     };
-    Ok(DrainHandle::new(parts, auto.map(|auto| auto.super_node()), session))
+    Ok(DrainHandle::new(setup, auto.map(|auto| auto.super_node()), session))
 }
 
 /// Opens the store, whose limits depend on the machine unless configured.

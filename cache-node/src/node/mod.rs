@@ -1,4 +1,4 @@
-//! Assembles a member from all modules: binds listeners, builds the parts, serves, and drains. It
+//! Assembles a member from all modules: binds listeners, builds the components, serves, and drains. It
 //! is the only module that knows every other.
 //!
 //! | file | purpose |

@@ -56,7 +56,7 @@ impl PinKeeper {
         let mut last_audit = clock::monotonic();
         loop {
             tokio::time::sleep(TICK).await;
-            if !self.parts.directory.has_pins() || !self.parts.directory.has_session_lease() {
+            if !self.setup.directory.has_pins() || !self.setup.directory.has_session_lease() {
                 continue;
             }
             let candidates = self.list_candidates();
@@ -84,17 +84,17 @@ impl PinKeeper {
         candidates: &[KeeperCandidate],
         failed_since: &mut HashMap<u64, Instant>,
     ) -> Result<bool, RpcError> {
-        let records = self.list_audited_pins(candidates);
-        self.end_obsolete_builds(&records, failed_since).await?;
+        let rows = self.list_audited_pins(candidates);
+        self.end_obsolete_builds(&rows, failed_since).await?;
         let mut results = HashMap::new();
         let mut page = Vec::new();
-        for pin_row in &records {
+        for pin_row in &rows {
             if pin_row.phase() != PinPhase::Complete {
                 continue;
             }
             let serial = pin_row.serial;
             let copies = pin_row.copies as usize;
-            for pinned in self.parts.directory.read_pins(|pins| pins.objects(serial).to_vec()) {
+            for pinned in self.setup.directory.read_pins(|pins| pins.objects(serial).to_vec()) {
                 page.push(AuditedObject { serial, copies, pinned });
                 if page.len() == PIN_PAGE_OBJECTS_MAX {
                     self.audit_page(std::mem::take(&mut page), candidates, &mut results).await?;
@@ -104,7 +104,7 @@ impl PinKeeper {
         self.audit_page(page, candidates, &mut results).await?;
         let mut has_changed = false;
         let mut degraded_pins = 0_usize;
-        for pin_row in &records {
+        for pin_row in &rows {
             let Some(mut health) = results.get(&pin_row.serial).copied() else { continue };
             let checked = self.unserved.lock().get(&pin_row.serial).copied();
             if checked.unwrap_or_else(|| is_unserved(pin_row)) {
@@ -125,25 +125,25 @@ impl PinKeeper {
     }
 
     pub(super) fn list_audited_pins(&self, candidates: &[KeeperCandidate]) -> Vec<Arc<PinRow>> {
-        let me = self.parts.directory.node_id();
+        let me = self.setup.directory.node_id();
         let is_own = |pin_row: &Arc<PinRow>| {
             let up = candidates.iter().filter(|node| node.is_up);
             select_targets(&sealing_key(pin_row.serial), 1, up).iter().any(|node| node.id == me)
         };
-        let records: Vec<_> =
-            self.parts.directory.read_pins(|pins| pins.records().iter().cloned().collect());
-        records.into_iter().filter(is_own).collect()
+        let rows: Vec<_> =
+            self.setup.directory.read_pins(|pins| pins.rows().iter().cloned().collect());
+        rows.into_iter().filter(is_own).collect()
     }
 
     /// Fails the builds of nodes that are down, and removes old failures.
     async fn end_obsolete_builds(
         &self,
-        records: &[Arc<PinRow>],
+        rows: &[Arc<PinRow>],
         failed_since: &mut HashMap<u64, Instant>,
     ) -> Result<(), RpcError> {
-        let directory = &self.parts.directory;
-        directory.read_pins(|pins| failed_since.retain(|it, _| pins.records().get(*it).is_some()));
-        for pin_row in records {
+        let directory = &self.setup.directory;
+        directory.read_pins(|pins| failed_since.retain(|it, _| pins.rows().get(*it).is_some()));
+        for pin_row in rows {
             let builder = NodeId(pin_row.builder_node_id);
             let has_builder = directory.view().member(builder).is_some_and(|node| node.up);
             if pin_row.phase() == PinPhase::Building && !has_builder {
@@ -230,8 +230,8 @@ impl PinKeeper {
         mut lacking: Vec<(AuditedObject, Vec<NodeId>)>,
         candidates: &[KeeperCandidate],
     ) -> Result<Vec<CountedObject>, RpcError> {
-        let directory = &self.parts.directory;
-        let store = &self.parts.store;
+        let directory = &self.setup.directory;
+        let store = &self.setup.store;
         let versions: Vec<_> =
             lacking.iter().map(|(it, _)| (it.pinned.key, it.pinned.object)).collect();
         let mut holders = directory.find_other_holders(&versions).await?;

@@ -33,7 +33,7 @@ const BATCH_STORE_DIVISOR: u64 = 32;
 /// The size that is assumed for a request of unknown size until it is fetched, in bytes.
 const ASSUMED_BYTES: u64 = 1024 * 1024;
 
-/// A pin whose record is in the index.
+/// A pin whose row is in the index.
 pub(super) struct PinBuild {
     pub(super) copies: usize,
     pub(super) quota: PinQuota,
@@ -52,7 +52,7 @@ pub(super) struct CaptureContext<'a> {
     pub(super) login: Option<&'a CallerLogin>,
 }
 
-/// Registers a build as running in this process. If a record names this node as its builder and is
+/// Registers a build as running in this process. If a row names this node as its builder and is
 /// not registered, the keeper marks it as failed.
 pub(super) struct BuildRegistration {
     pub(super) keeper: Arc<PinKeeper>,
@@ -82,7 +82,7 @@ impl PinKeeper {
                 self.needs_release.store(true, Ordering::Relaxed);
             }
         }
-        if let Err(error) = self.parts.directory.update_pins().await {
+        if let Err(error) = self.setup.directory.update_pins().await {
             tracing::debug!(%error, "the pins were not updated");
         }
         drop(build.registration);
@@ -131,7 +131,7 @@ impl PinKeeper {
         context: CaptureContext<'_>,
         requests: &[NamedRequest],
     ) -> Result<Vec<CapturedRequest>, String> {
-        let bytes_max = self.parts.store.usage().budget_bytes / BATCH_STORE_DIVISOR;
+        let bytes_max = self.setup.store.usage().budget_bytes / BATCH_STORE_DIVISOR;
         let mut running = FuturesUnordered::new();
         let mut captured = BTreeMap::new();
         let mut begun = 0;
@@ -179,10 +179,10 @@ impl PinKeeper {
         serial: u64,
         objects: &[PinnedObject],
     ) -> Result<Option<usize>, String> {
-        self.parts.directory.update_pins().await.map_err(|error| error.message)?;
+        self.setup.directory.update_pins().await.map_err(|error| error.message)?;
         let versions: Vec<_> = objects.iter().map(|it| (it.key, it.object)).collect();
         // A later purge finds the objects in the mirror, and marks the pin.
-        if !versions.iter().all(|(key, object)| self.parts.store.is_protected(key, *object)) {
+        if !versions.iter().all(|(key, object)| self.setup.store.is_protected(key, *object)) {
             return Err("an object was purged or damaged meanwhile; pin it again".to_owned());
         }
         self.protection.lock().await.captured.remove(&serial);
@@ -219,7 +219,7 @@ impl PinKeeper {
             captured.extend(objects.iter().map(|object| (object.key, object.bytes)));
             drop(protection);
             let versions = objects.iter().map(|it| (it.key, it.object)).collect();
-            let protected = self.parts.store.protect(versions).await;
+            let protected = self.setup.store.protect(versions).await;
             if !protected.map_err(|error| failed(&error.to_string()))?.contains(&false) {
                 return Ok(CapturedRequest { objects, is_public });
             }

@@ -35,7 +35,7 @@ const NAME_BYTES_MAX: usize = 2_048;
 const DEFAULT_COPIES: usize = 2;
 /// Longest selection that a pin records, in bytes. With the name, it must fit a sealed description.
 const SELECTION_BYTES_MAX: usize = 1_280;
-/// Most attempts to remove the records of an id: a background task may replace a record concurrently.
+/// Most attempts to remove the rows of an id: a background task may replace a row concurrently.
 const REMOVALS_MAX: usize = 3;
 
 /// The body of `POST /v1/pins`.
@@ -57,7 +57,7 @@ struct PinBody {
     login: Option<CallerLogin>,
 }
 
-/// The parts of the node that the calls use.
+/// The components of the node that the calls use.
 #[derive(Clone)]
 pub(crate) struct PinCalls {
     pub(crate) keeper: Arc<PinKeeper>,
@@ -109,7 +109,7 @@ impl PinCalls {
         let quota_bytes = quota.total_bytes();
         description.resolved = expansion.resolved.clone().unwrap_or_default();
         description.sample_target = choose_sample(&description, &expansion);
-        let sealer = &self.keeper.parts.sealer;
+        let sealer = &self.keeper.setup.sealer;
         let pin_row = PinRow {
             id_hash: self.hash_id(&id).to_vec().into(),
             copies: copies as u32,
@@ -173,10 +173,10 @@ impl PinCalls {
 
     /// Lists the pins in this node's mirror.
     pub(super) fn describe_all(&self, quota_bytes: u64) -> PinList {
-        let records: Vec<_> =
-            self.content.directory.read_pins(|pins| pins.records().iter().cloned().collect());
-        let used_bytes = records.iter().map(|pin_row| charged_bytes(pin_row)).sum();
-        let groups = group_by_id(records.iter().map(|pin_row| &**pin_row));
+        let rows: Vec<_> =
+            self.content.directory.read_pins(|pins| pins.rows().iter().cloned().collect());
+        let used_bytes = rows.iter().map(|pin_row| charged_bytes(pin_row)).sum();
+        let groups = group_by_id(rows.iter().map(|pin_row| &**pin_row));
         let mut pins: Vec<_> = groups.map(|group| self.describe(group)).collect();
         pins.sort_by(|left, right| (&left.name, &left.id).cmp(&(&right.name, &right.id)));
         PinList { pins, quota_bytes, used_bytes }
@@ -195,18 +195,18 @@ impl PinCalls {
 
     /// Removes a pin, and ends its build.
     pub(crate) async fn remove(self, call: ControlCall) -> CallResult {
-        let mut records = self.read_rows(call.name()).await?;
-        if records.is_empty() {
+        let mut rows = self.read_rows(call.name()).await?;
+        if rows.is_empty() {
             return Err(unknown_pin_error(call.name()));
         }
         for _ in 0..REMOVALS_MAX {
-            records.iter().try_for_each(|pin_row| call.authorize(Target::Site(&pin_row.site)))?;
-            for pin_row in &records {
+            rows.iter().try_for_each(|pin_row| call.authorize(Target::Site(&pin_row.site)))?;
+            for pin_row in &rows {
                 self.keeper.change(pin_row.serial, 0, Change::Remove(v1::PinMark {})).await?;
                 tracing::info!(caller = call.caller(), serial = pin_row.serial, "unpinned");
             }
-            records = self.read_rows(call.name()).await?;
-            if records.is_empty() {
+            rows = self.read_rows(call.name()).await?;
+            if rows.is_empty() {
                 break;
             }
         }
@@ -236,35 +236,31 @@ impl PinCalls {
         blake3::Hash::from_bytes(self.hash_id(&selection.to_string())).to_hex()[..16].to_owned()
     }
 
-    /// Returns the current records of an id.
+    /// Returns the current rows of an id.
     async fn read_rows(&self, id: &str) -> Result<Vec<Arc<PinRow>>, ControlError> {
         self.update_mirror().await?;
         let id_hash = self.hash_id(id);
         Ok(self.content.directory.read_pins(|pins| {
-            pins.records()
-                .iter()
-                .filter(|pin_row| pin_row.id_hash[..] == id_hash)
-                .cloned()
-                .collect()
+            pins.rows().iter().filter(|pin_row| pin_row.id_hash[..] == id_hash).cloned().collect()
         }))
     }
 
     async fn read_status(&self, id: &str) -> Result<PinStatus, ControlError> {
-        let records = self.read_rows(id).await?;
-        let group = group_by_id(records.iter().map(|pin_row| &**pin_row)).next();
+        let rows = self.read_rows(id).await?;
+        let group = group_by_id(rows.iter().map(|pin_row| &**pin_row)).next();
         group.map(|group| self.describe(group)).ok_or_else(|| unknown_pin_error(id))
     }
 
     /// Finds the only pin that the caller may change, and whose whole name has the call's selector.
     async fn find_by_selector(&self, call: &ControlCall) -> Result<PinStatus, ControlError> {
         self.update_mirror().await?;
-        let records: Vec<_> =
-            self.content.directory.read_pins(|pins| pins.records().iter().cloned().collect());
+        let rows: Vec<_> =
+            self.content.directory.read_pins(|pins| pins.rows().iter().cloned().collect());
         let is_wanted = |PinGroup { shown, .. }: &PinGroup<'_>| {
             derive_selector(&self.decrypt_description(shown).name) == call.name()
                 && call.authorize(Target::Site(&shown.site)).is_ok()
         };
-        let groups = group_by_id(records.iter().map(|pin_row| &**pin_row)).filter(is_wanted);
+        let groups = group_by_id(rows.iter().map(|pin_row| &**pin_row)).filter(is_wanted);
         let mut pins: Vec<_> = groups.map(|group| self.describe(group)).collect();
         if pins.len() > 1 {
             let ids: Vec<_> = pins.iter().map(|pin| pin.id.as_str()).collect();
@@ -275,11 +271,11 @@ impl PinCalls {
     }
 
     fn decrypt_description(&self, pin_row: &PinRow) -> v1::PinDescription {
-        decrypt_description(&self.keeper.parts.sealer, pin_row)
+        decrypt_description(&self.keeper.setup.sealer, pin_row)
     }
 
     fn describe(&self, PinGroup { shown, attempt }: PinGroup<'_>) -> PinStatus {
-        let sealer = &self.keeper.parts.sealer;
+        let sealer = &self.keeper.setup.sealer;
         let v1::PinDescription { id, name, resolved, .. } = self.decrypt_description(shown);
         let name = redact_pin_name(&self.content.sites.get(), shown, &name);
         let attempt_in = |phase| attempt.filter(|pin_row| pin_row.phase() == phase);

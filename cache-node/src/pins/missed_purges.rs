@@ -15,7 +15,7 @@ const QUERY_PAUSE: Duration = Duration::from_secs(2);
 impl PinKeeper {
     /// Collects the fences of some peers while this node has no session lease, or pins of a lost index.
     pub(super) async fn keep_learning_purges(self: Arc<Self>) {
-        let directory = &self.parts.directory;
+        let directory = &self.setup.directory;
         let mut cursors = HashMap::new();
         loop {
             tokio::time::sleep(QUERY_PAUSE).await;

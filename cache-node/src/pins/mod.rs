@@ -26,8 +26,8 @@
 //!
 //! | term | meaning |
 //! |---|---|
-//! | record, page | the index has one record per pin, and lists the pin's objects in pages |
-//! | serial | the random number of a record. A replacement has the id of the old pin, and a new serial |
+//! | row, page | the index has one row per pin, and lists the pin's objects in pages |
+//! | serial | the random number of a row. A replacement has the id of the old pin, and a new serial |
 //! | lookup key | the key by which a request finds its pinned response in the mirror |
 //! | guest | a client without credentials |
 //! | public, refused | guests could read all content at the build; the origin has refused a guest since |
@@ -39,7 +39,7 @@
 //! | folder under `cache-node/` | part |
 //! |---|---|
 //! | `http/src/pins/` | what is stored for a URL, and who may read it |
-//! | `tier/src/pins/` | the records in the index, the mirror, and the choice of keepers |
+//! | `tier/src/pins/` | the rows in the index, the mirror, and the choice of keepers |
 //! | `read/src/capture.rs`, `access/src/pins/` | capture and serve pinned responses |
 //! | `src/pins/` | the calls and background tasks of a node; see [Files](#files) |
 //!
@@ -75,7 +75,7 @@
 //! | `candidates` | PURE: the nodes that may keep objects |
 //! | `states` | PURE: the state of a pin |
 //!
-//! Invariants: the store's protection flags are the only record of what a node keeps. A node
+//! Invariants: the store's protection flags are the only evidence of what a node keeps. A node
 //! releases an object only if the index has no pin of it, or other nodes have confirmed all copies.
 //! No name is written to the log.
 
@@ -144,7 +144,7 @@ const FAILURE_CHARS_MAX: usize = 900;
 /// An object in the store.
 type StoredVersion = (ObjectKey, ObjectId);
 
-/// The parts of the node that the keeper uses.
+/// The components of the node that the keeper uses.
 pub(crate) struct PinKeeperSetup {
     pub(crate) directory: Arc<Directory>,
     pub(crate) store: Arc<Store>,
@@ -175,7 +175,7 @@ impl ProtectionState {
 
 /// A node's part in keeping pins.
 pub(crate) struct PinKeeper {
-    parts: PinKeeperSetup,
+    setup: PinKeeperSetup,
     capturer: PinCapturer,
     begun: Instant,
     candidates: Mutex<KeeperCandidates>,
@@ -200,11 +200,11 @@ pub(crate) struct PinKeeper {
 
 impl PinKeeper {
     /// Starts the keeper in `tasks`.
-    pub(crate) fn start(parts: PinKeeperSetup, tasks: &Tasks) -> Arc<Self> {
+    pub(crate) fn start(setup: PinKeeperSetup, tasks: &Tasks) -> Arc<Self> {
         let keeper = Arc::new(Self {
-            candidates: Mutex::new(KeeperCandidates::new(parts.repair_after)),
-            capturer: parts.capturer.clone(),
-            parts,
+            candidates: Mutex::new(KeeperCandidates::new(setup.repair_after)),
+            capturer: setup.capturer.clone(),
+            setup,
             begun: clock::monotonic(),
             protection: tokio::sync::Mutex::default(),
             unplaced: Mutex::default(),
@@ -241,16 +241,16 @@ impl PinKeeper {
     }
 
     fn keeps_objects(&self) -> bool {
-        self.parts.store.protected_usage().1 > 0
+        self.setup.store.protected_usage().1 > 0
     }
 
     fn is_draining(&self) -> bool {
-        let directory = &self.parts.directory;
+        let directory = &self.setup.directory;
         directory.view().member(directory.node_id()).is_some_and(|me| me.draining)
     }
 
     fn list_candidates(&self) -> Vec<KeeperCandidate> {
-        self.candidates.lock().update(clock::since(self.begun), &self.parts.directory.view())
+        self.candidates.lock().update(clock::since(self.begun), &self.setup.directory.view())
     }
 
     /// Keeps the mirror, the metrics and the set of protected objects in line with the index.
@@ -259,7 +259,7 @@ impl PinKeeper {
         let mut counted_fingerprint = 0;
         loop {
             next_tick(TICK).await;
-            let directory = &self.parts.directory;
+            let directory = &self.setup.directory;
             if directory.has_session_lease()
                 && let Err(error) = self.catch_up(&mut released_removals).await
             {
@@ -267,9 +267,9 @@ impl PinKeeper {
             }
             let fingerprint = directory.pins_fingerprint();
             if std::mem::replace(&mut counted_fingerprint, fingerprint) != fingerprint {
-                *self.counts.lock() = directory.read_pins(|pins| states::count(pins.records()));
+                *self.counts.lock() = directory.read_pins(|pins| states::count(pins.rows()));
                 let is_uncounted = |it: &Arc<PinRow>| it.health == Some(states::UNCOUNTED);
-                if directory.read_pins(|pins| pins.records().iter().any(is_uncounted)) {
+                if directory.read_pins(|pins| pins.rows().iter().any(is_uncounted)) {
                     self.needs_audit.store(true, Ordering::Relaxed);
                 }
             }
@@ -285,7 +285,7 @@ impl PinKeeper {
         loop {
             tokio::time::sleep(pause).await;
             let begun = clock::monotonic();
-            let saved = self.parts.directory.save_pins().await;
+            let saved = self.setup.directory.save_pins().await;
             if let Some(error) = saved.as_ref().err()
                 && was_saved
             {
@@ -297,7 +297,7 @@ impl PinKeeper {
     }
 
     async fn catch_up(&self, released_removals: &mut Option<u64>) -> Result<(), RpcError> {
-        let directory = &self.parts.directory;
+        let directory = &self.setup.directory;
         if !(directory.has_pins() || directory.are_pins_outdated() || self.keeps_objects()) {
             return Ok(());
         }
@@ -319,8 +319,8 @@ impl PinKeeper {
     /// Releases the objects that belong to no pin. Returns false if a retry is needed.
     async fn release_unpinned(&self) -> bool {
         let protection = self.protection.lock().await;
-        let mut objects = self.parts.store.list_protected();
-        let is_consistent = self.parts.directory.read_pins(|pins| {
+        let mut objects = self.setup.store.list_protected();
+        let is_consistent = self.setup.directory.read_pins(|pins| {
             objects.retain(|(key, it)| pins.is_unpinned(key, *it) && !protection.is_captured(key));
             pins.is_consistent()
         });
@@ -331,7 +331,7 @@ impl PinKeeper {
     /// The caller must hold the lock of `protection`.
     async fn release(&self, objects: Vec<StoredVersion>) {
         if !objects.is_empty()
-            && let Err(error) = self.parts.store.unprotect(objects).await
+            && let Err(error) = self.setup.store.unprotect(objects).await
         {
             tracing::warn!(%error, "the release of pinned objects was not stored");
         }
@@ -339,18 +339,18 @@ impl PinKeeper {
     }
 
     fn find_own_abandoned_builds(&self) -> Vec<u64> {
-        let me = self.parts.directory.node_id();
-        let mut serials: Vec<_> = self.parts.directory.read_pins(|pins| {
-            let building = pins.records().iter().filter(|it| it.phase() == PinPhase::Building);
+        let me = self.setup.directory.node_id();
+        let mut serials: Vec<_> = self.setup.directory.read_pins(|pins| {
+            let building = pins.rows().iter().filter(|it| it.phase() == PinPhase::Building);
             building.filter(|it| it.builder_node_id == me.0).map(|it| it.serial).collect()
         });
-        // Read second, since a build is registered before it has a record.
+        // Read second, since a build is registered before it has a row.
         let builds = self.builds.lock();
         serials.retain(|serial| !builds.contains(serial));
         serials
     }
 
-    /// Generates the serial of a new record, which this node is going to build.
+    /// Generates the serial of a new row, which this node is going to build.
     fn register_build(self: &Arc<Self>) -> Result<BuildRegistration, ControlError> {
         let serial = clock::random_u64()
             .map_err(|error| ControlError::unavailable(error.to_string(), "try again"))?;
@@ -363,16 +363,16 @@ impl PinKeeper {
         Ok(BuildRegistration { keeper: self.clone(), serial })
     }
 
-    /// Returns the mirror's record with this serial.
+    /// Returns the mirror's row with this serial.
     fn find_row(&self, serial: u64) -> Option<Arc<PinRow>> {
-        self.parts.directory.read_pins(|pins| pins.records().get(serial).cloned())
+        self.setup.directory.read_pins(|pins| pins.rows().get(serial).cloned())
     }
 
     /// Ends a build with an error. Does nothing if the build has ended already.
     async fn fail_build(&self, serial: u64, failure: PinBuildFailure) -> Result<(), RpcError> {
         let message = redact_message(&failure.message).chars().take(FAILURE_CHARS_MAX).collect();
         let failure = v1::PinFailure { message, lacks_room: failure.lacks_room };
-        let sealed = self.parts.sealer.seal_message(&sealing_key(serial), &failure)?;
+        let sealed = self.setup.sealer.seal_message(&sealing_key(serial), &failure)?;
         self.change(serial, 0, Change::Fail(sealed)).await.map(drop)
     }
 
@@ -384,11 +384,11 @@ impl PinKeeper {
         change: Change,
     ) -> Result<Option<String>, RpcError> {
         let change = v1::ChangePin { quota_bytes, serial, change: Some(change) };
-        self.parts.directory.change_pin(change).await
+        self.setup.directory.change_pin(change).await
     }
 
     fn export_metrics(&self) {
-        let metrics = &self.parts.metrics;
+        let metrics = &self.setup.metrics;
         let counts = *self.counts.lock();
         for (gauge, value) in [
             (&metrics.building, counts.building),
@@ -397,7 +397,7 @@ impl PinKeeper {
             (&metrics.lost, counts.lost),
             (&metrics.purged, counts.purged),
             (&metrics.failed, counts.failed),
-            (&metrics.bytes, self.parts.store.protected_usage().0),
+            (&metrics.bytes, self.setup.store.protected_usage().0),
             (&metrics.quota_bytes, self.quota_bytes()),
         ] {
             gauge.set(i64::try_from(value).unwrap_or(i64::MAX));
@@ -420,7 +420,7 @@ pub(crate) fn redact_pin_name(sites: &Sites, pin_row: &PinRow, name: &str) -> St
     }
 }
 
-/// Binds a sealed description or error to its record.
+/// Binds a sealed description or error to its row.
 fn sealing_key(serial: u64) -> ObjectKey {
     ObjectKey::new(blake3::derive_key("shoal.dev 2026-12 pin record v1", &serial.to_le_bytes()))
 }

@@ -49,7 +49,7 @@ impl PinKeeper {
         let mut pass_time = Duration::ZERO;
         loop {
             tokio::time::sleep(TICK).await;
-            let directory = &self.parts.directory;
+            let directory = &self.setup.directory;
             if !directory.has_pins()
                 || !directory.has_session_lease()
                 || !directory.read_pins(PinMirror::is_consistent)
@@ -72,7 +72,7 @@ impl PinKeeper {
             }
             self.is_handed_off.store(false, Ordering::Relaxed);
             let begun = clock::monotonic();
-            let fewest_elsewhere = self.place_all(&self.parts.store.list_protected()).await;
+            let fewest_elsewhere = self.place_all(&self.setup.store.list_protected()).await;
             pass_time = clock::since(begun);
             let is_handed_off = is_draining && fewest_elsewhere != Some(0);
             self.is_handed_off.store(is_handed_off, Ordering::Relaxed);
@@ -135,8 +135,8 @@ impl PinKeeper {
         objects: &[StoredVersion],
         stalled: &HashSet<NodeId>,
     ) -> Vec<SurveyedObject> {
-        let directory = &self.parts.directory;
-        let store = &self.parts.store;
+        let directory = &self.setup.directory;
+        let store = &self.setup.store;
         let requirements: Vec<RequiredCopies> = {
             let kept = objects.iter().filter(|(key, object)| store.is_protected(key, *object));
             let find = |(key, it): &StoredVersion| {
@@ -174,7 +174,7 @@ impl PinKeeper {
     /// not count.
     pub(super) async fn has_room_for_own_copies(&self) -> bool {
         let protection = self.protection.lock().await;
-        let (mut bytes, mut objects) = self.parts.store.protected_usage();
+        let (mut bytes, mut objects) = self.setup.store.protected_usage();
         for length in protection.captured.values().flat_map(HashMap::values) {
             bytes = bytes.saturating_sub(*length);
             objects = objects.saturating_sub(1);
@@ -227,7 +227,7 @@ impl PinKeeper {
             }
         }
         // A node whose queue is full is asked again after the next survey.
-        let copies = self.parts.upkeep.copies();
+        let copies = self.setup.upkeep.copies();
         let calls = stream::iter(due).map(|(pinned, node)| async move {
             (pinned.key, node, copies.require_copy(pinned.key, pinned.object, node).await)
         });

@@ -66,18 +66,18 @@ impl PinCalls {
             tokio::time::sleep(SEARCH_INTERVAL).await;
             let directory = &self.content.directory;
             if !directory.has_session_lease()
-                || !directory.read_pins(|pins| pins.records().iter().any(is_damaged))
+                || !directory.read_pins(|pins| pins.rows().iter().any(is_damaged))
             {
                 retries.clear();
                 continue;
             }
             let candidates = self.keeper.list_candidates();
-            let mut records = self.keeper.list_audited_pins(&candidates);
-            records.retain(is_damaged);
-            let serials: HashSet<_> = records.iter().map(|pin_row| pin_row.serial).collect();
+            let mut rows = self.keeper.list_audited_pins(&candidates);
+            rows.retain(is_damaged);
+            let serials: HashSet<_> = rows.iter().map(|pin_row| pin_row.serial).collect();
             retries.retain(|serial, _| serials.contains(serial));
             let has_absent_nodes = candidates.iter().any(|node| !node.is_up);
-            for pin_row in records {
+            for pin_row in rows {
                 let first = || RefetchRetry { since: clock::monotonic(), attempts: 0 };
                 let retry = retries.entry(pin_row.serial).or_insert_with(first);
                 let waits_for_nodes =
@@ -100,7 +100,7 @@ impl PinCalls {
     async fn refetch(&self, pin_row: &PinRow) {
         let keeper = &self.keeper;
         let serial = pin_row.serial;
-        let description = decrypt_description(&keeper.parts.sealer, pin_row);
+        let description = decrypt_description(&keeper.setup.sealer, pin_row);
         // The first URL represents the whole content only if the pin has a digest or commit.
         if pin_row.is_purged && description.resolved.is_empty() {
             return;
@@ -251,7 +251,7 @@ impl PinCalls {
     /// Whether a captured object has the same bytes as `old`. An object's id depends on its key, so
     /// this computes the id that it would have under the key of `old`.
     async fn has_same_bytes(&self, captured: &PinnedObject, old: &PinnedObject) -> bool {
-        let Some(stored) = self.keeper.parts.store.get(&captured.key).await else { return false };
+        let Some(stored) = self.keeper.setup.store.get(&captured.key).await else { return false };
         let manifest = stored.manifest();
         let head = ObjectHead { key: old.key, ..manifest.head().clone() };
         Manifest::new(head, manifest.length(), manifest.hashes().to_vec())

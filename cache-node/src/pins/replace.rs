@@ -39,14 +39,14 @@ impl PinKeeper {
         quota_bytes: Option<u64>,
     ) -> Result<PinReplacement, ControlError> {
         let registration = self.register_build()?;
-        let sealer = &self.parts.sealer;
+        let sealer = &self.setup.sealer;
         let description = v1::PinDescription {
             is_automatic: quota_bytes.is_none(),
             ..decrypt_description(sealer, &wanted)
         };
         let quota_bytes = quota_bytes.unwrap_or(u64::MAX);
         let pin_row = PinRow {
-            builder_node_id: self.parts.directory.node_id().0,
+            builder_node_id: self.setup.directory.node_id().0,
             expected_bytes: wanted.bytes,
             sealed_description: sealer
                 .seal_message(&sealing_key(registration.serial), &description)?,
@@ -68,13 +68,13 @@ impl PinKeeper {
             it.id_hash == pin_row.id_hash
                 && match it.phase() {
                     PinPhase::Building => true,
-                    PinPhase::Failed => !decrypt_description(&self.parts.sealer, it).is_automatic,
+                    PinPhase::Failed => !decrypt_description(&self.setup.sealer, it).is_automatic,
                     PinPhase::Complete => false,
                 }
         };
-        self.parts.directory.update_pins().await.map_err(|error| error.message)?;
+        self.setup.directory.update_pins().await.map_err(|error| error.message)?;
         if self.find_row(pin_row.serial).is_none()
-            || self.parts.directory.read_pins(|pins| pins.records().iter().any(is_replacing))
+            || self.setup.directory.read_pins(|pins| pins.rows().iter().any(is_replacing))
         {
             return Err("the pin is being replaced or removed".to_owned());
         }
@@ -129,7 +129,7 @@ impl PinKeeper {
         {
             tracing::debug!(%error, "the failure of a pin was not recorded");
         }
-        if let Err(error) = self.parts.directory.update_pins().await {
+        if let Err(error) = self.setup.directory.update_pins().await {
             tracing::debug!(%error, "the pins were not updated");
         }
         // The pin may have been removed just before the replacement began.
@@ -150,11 +150,10 @@ impl PinKeeper {
         self: &Arc<Self>,
         PinReplacement { wanted, registration, .. }: &PinReplacement,
     ) {
-        let directory = &self.parts.directory;
-        let sealer = &self.parts.sealer;
+        let directory = &self.setup.directory;
+        let sealer = &self.setup.sealer;
         let name = decrypt_description(sealer, wanted).name;
-        let mut newer: Vec<_> =
-            directory.read_pins(|pins| pins.records().iter().cloned().collect());
+        let mut newer: Vec<_> = directory.read_pins(|pins| pins.rows().iter().cloned().collect());
         newer.retain(|it| {
             (it.phase() == PinPhase::Complete && !it.is_purged)
                 && (it.began_position > wanted.began_position && it.serial != registration.serial)
@@ -183,7 +182,7 @@ impl PinKeeper {
         needed: usize,
     ) -> Result<(), PinBuildFailure> {
         let PinReplacement { wanted, registration, .. } = replacement;
-        let directory = &self.parts.directory;
+        let directory = &self.setup.directory;
         let serial = registration.serial;
         directory.update_pins().await.map_err(|error| error.message)?;
         let fewest = self.wait_for_copies(replacement, needed).await?;

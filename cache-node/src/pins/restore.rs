@@ -39,11 +39,11 @@ impl PinKeeper {
     pub(super) async fn keep_restoring(self: Arc<Self>) {
         loop {
             tokio::time::sleep(TICK).await;
-            let inheritance = self.parts.directory.find_restore_state().filter(|it| !it.is_settled);
+            let inheritance = self.setup.directory.find_restore_state().filter(|it| !it.is_settled);
             if let Some(version) = inheritance.and_then(|it| it.version) {
                 self.restore_until_current(version).await;
-                self.parts.directory.finish_restore().await;
-                if let Err(error) = self.parts.directory.update_pins().await {
+                self.setup.directory.finish_restore().await;
+                if let Err(error) = self.setup.directory.update_pins().await {
                     tracing::debug!(%error, "the pins were not updated");
                 }
                 self.publish_heads().await;
@@ -57,7 +57,7 @@ impl PinKeeper {
         let mut refused_attempts = 0;
         while refused_attempts < REFUSED_ATTEMPTS_MAX {
             tokio::time::sleep(ATTEMPT_PAUSE).await;
-            if !self.parts.directory.has_session_lease() {
+            if !self.setup.directory.has_session_lease() {
                 continue;
             }
             let step = self.compare_mirrors(own).await;
@@ -74,8 +74,8 @@ impl PinKeeper {
     }
 
     async fn compare_mirrors(&self, own: PinsVersion) -> PinRestoreStep {
-        let view = self.parts.directory.view();
-        let me = self.parts.directory.node_id();
+        let view = self.setup.directory.view();
+        let me = self.setup.directory.node_id();
         let others = view.nodes_up().map(|node| node.id).filter(|id| *id != me);
         let queries: Vec<_> = others
             .take(COMPARED_NODES_MAX)
@@ -87,11 +87,11 @@ impl PinKeeper {
 
     /// Returns false if the index has refused a pin.
     async fn restore_all(self: &Arc<Self>, step: PinRestoreStep) -> Result<bool, RpcError> {
-        let indexed = self.parts.directory.read_indexed_pins().await?;
-        let mut pins = self.parts.directory.read_pins(PinMirror::list_complete);
+        let indexed = self.setup.directory.read_indexed_pins().await?;
+        let mut pins = self.setup.directory.read_pins(PinMirror::list_complete);
         let mut is_done = true;
         // Skip pins that were sealed with another cluster secret: they match no objects here.
-        pins.retain(|pin| !decrypt_description(&self.parts.sealer, &pin.pin_row).id.is_empty());
+        pins.retain(|pin| !decrypt_description(&self.setup.sealer, &pin.pin_row).id.is_empty());
         if step == PinRestoreStep::Adopt {
             // The newest mirror may be that of a node that has missed a purge.
             pins.retain(|pin| is_purge_missing(&indexed, &pin.pin_row));
@@ -103,7 +103,7 @@ impl PinKeeper {
             let serial = pin.pin_row.serial;
             self.builds.lock().insert(serial);
             let _registration = BuildRegistration { keeper: self.clone(), serial };
-            for change in plan_changes(pin, &indexed, self.parts.directory.node_id().0) {
+            for change in plan_changes(pin, &indexed, self.setup.directory.node_id().0) {
                 // The quota was granted by the earlier index.
                 if self.change(serial, u64::MAX, change).await?.is_some() {
                     self.fail_build(serial, "the pin could not be restored".into()).await?;
@@ -120,13 +120,13 @@ impl PinKeeper {
     async fn publish_heads(&self) {
         let publish = |(key, _)| async move {
             // This node may have missed a purge of the lost index.
-            self.parts.upkeep.sweeper().remove_purged(vec![key]).await;
-            let Some(stored) = self.parts.store.get_uncounted(&key).await else { return };
-            if let Err(error) = self.parts.directory.publish(None, None, stored.manifest()).await {
+            self.setup.upkeep.sweeper().remove_purged(vec![key]).await;
+            let Some(stored) = self.setup.store.get_uncounted(&key).await else { return };
+            if let Err(error) = self.setup.directory.publish(None, None, stored.manifest()).await {
                 tracing::debug!(%error, "a pinned object was not published");
             }
         };
-        let kept = stream::iter(self.parts.store.list_protected());
+        let kept = stream::iter(self.setup.store.list_protected());
         kept.for_each_concurrent(CONCURRENT_HEADS_MAX, publish).await;
     }
 }
@@ -136,7 +136,7 @@ fn is_purge_missing(indexed: &[PinRow], pin_row: &PinRow) -> bool {
     pin_row.is_purged && indexed.iter().any(|it| it.serial == pin_row.serial && !it.is_purged)
 }
 
-/// PURE. The changes that add a pin and its flags to an index with these records.
+/// PURE. The changes that add a pin and its flags to an index with these rows.
 fn plan_changes(pin: &MirroredPin, indexed: &[PinRow], builder_node_id: u64) -> Vec<Change> {
     let pin_row = &pin.pin_row;
     let mut changes = Vec::new();
@@ -148,7 +148,7 @@ fn plan_changes(pin: &MirroredPin, indexed: &[PinRow], builder_node_id: u64) -> 
     if is_replaced {
         return changes;
     }
-    // If a recovered index has marked this very record as purged, it has the purge's fence too.
+    // If a recovered index has marked this very row as purged, it has the purge's fence too.
     let has_fence = |it: &PinRow| it.is_purged && it.began_position == pin_row.began_position;
     let is_obsolete = known.is_some_and(|it| {
         it.phase() == PinPhase::Failed || (pin_row.is_purged && it.pages > 0 && !has_fence(it))

@@ -35,7 +35,7 @@ impl pin_keeper_server::PinKeeper for PinKeeperService {
         request: Request<v1::KeepRequest>,
     ) -> Result<Response<v1::KeepReply>, Status> {
         let request = request.into_inner();
-        let directory = &self.0.parts.directory;
+        let directory = &self.0.setup.directory;
         if request.pins_fingerprint != directory.pins_fingerprint() {
             directory.update_pins().await?;
         }
@@ -54,7 +54,7 @@ impl pin_keeper_server::PinKeeper for PinKeeperService {
     ) -> Result<Response<v1::PinQuotaReply>, Status> {
         Ok(Response::new(v1::PinQuotaReply {
             quota_bytes: self.0.quota_bytes(),
-            inheritance: self.0.parts.directory.find_restore_state(),
+            inheritance: self.0.setup.directory.find_restore_state(),
         }))
     }
 
@@ -63,7 +63,7 @@ impl pin_keeper_server::PinKeeper for PinKeeperService {
         request: Request<v1::MissedFencesRequest>,
     ) -> Result<Response<v1::MissedFencesReply>, Status> {
         let position = request.into_inner().after_position;
-        let fences = self.0.parts.directory.fences(|known| known.list_hard_fences(position));
+        let fences = self.0.setup.directory.fences(|known| known.list_hard_fences(position));
         Ok(Response::new(v1::MissedFencesReply { fences }))
     }
 }
@@ -76,13 +76,13 @@ impl PinKeeper {
 
     /// This node's share of the quota.
     pub(super) fn quota_bytes(&self) -> u64 {
-        self.parts.store.usage().budget_bytes.saturating_mul(self.parts.quota_percent.into()) / 100
+        self.setup.store.usage().budget_bytes.saturating_mul(self.setup.quota_percent.into()) / 100
     }
 
     /// Whether protecting this many bytes and objects stays within this node's quota.
     pub(super) fn is_within_quota(&self, bytes: u64, objects: usize) -> bool {
         let quota_bytes = self.quota_bytes();
-        let objects_max = self.parts.store.objects_max() * usize::from(self.parts.quota_percent);
+        let objects_max = self.setup.store.objects_max() * usize::from(self.setup.quota_percent);
         bytes <= quota_bytes + quota_bytes / OVERHEAD_DIVISOR && objects <= objects_max / 100
     }
 
@@ -91,15 +91,15 @@ impl PinKeeper {
         objects: &[PinnedObject],
         purpose: KeepPurpose,
     ) -> Vec<KeepAnswer> {
-        let directory = &self.parts.directory;
-        let store = &self.parts.store;
+        let directory = &self.setup.directory;
+        let store = &self.setup.store;
         // Purged objects leave the store late. Remove them first, so that none counts for a newer pin.
         if purpose != KeepPurpose::Count {
             let keys = objects.iter().map(|it| it.key).filter(|key| store.locate(key).is_some());
             let keys: Vec<_> = keys.collect();
             if !keys.is_empty()
                 && (directory.may_have_missed_pin_purges()
-                    || self.parts.upkeep.sweeper().remove_purged(keys).await.is_none())
+                    || self.setup.upkeep.sweeper().remove_purged(keys).await.is_none())
             {
                 return vec![KeepAnswer::Pending; objects.len()];
             }
@@ -158,13 +158,13 @@ impl PinKeeper {
         objects: Vec<PinnedObject>,
         purpose: KeepPurpose,
     ) -> Vec<KeepAnswer> {
-        if node == self.parts.directory.node_id() {
+        if node == self.setup.directory.node_id() {
             return self.answer_query(&objects, purpose).await;
         }
         let request = v1::KeepRequest {
             objects: encode_page(&objects),
             purpose: purpose.into(),
-            pins_fingerprint: self.parts.directory.pins_fingerprint(),
+            pins_fingerprint: self.setup.directory.pins_fingerprint(),
         };
         let call = async { with_deadline(KEEP_DEADLINE, self.client(node)?.keep(request)).await };
         let answer = match call.await {
@@ -189,7 +189,7 @@ impl PinKeeper {
     }
 
     async fn query_share(&self, node: NodeId) -> Result<u64, RpcError> {
-        if node == self.parts.directory.node_id() {
+        if node == self.setup.directory.node_id() {
             return Ok(self.quota_bytes());
         }
         Ok(self.call_quota(node).await?.quota_bytes)
@@ -200,9 +200,9 @@ impl PinKeeper {
     }
 
     fn client(&self, node: NodeId) -> Result<PinKeeperClient<Channel>, RpcError> {
-        let view = self.parts.directory.view();
+        let view = self.setup.directory.view();
         let member = view.member(node).ok_or_else(|| RpcError::retry("the node has left"))?;
-        let channel = self.parts.channels.channel_to(&member.cluster_address, &member.name)?;
+        let channel = self.setup.channels.channel_to(&member.cluster_address, &member.name)?;
         Ok(PinKeeperClient::new(channel))
     }
 }

@@ -57,12 +57,12 @@ impl PinCalls {
     /// `checked` has the site with which each pin was last checked.
     async fn check_audited_pins(&self, checked: &mut HashMap<u64, Option<Arc<Site>>>) {
         let keeper = &self.keeper;
-        let mut records = keeper.list_audited_pins(&keeper.list_candidates());
-        records.retain(|pin_row| pin_row.phase() == PinPhase::Complete && !pin_row.is_purged);
-        let serials: HashSet<_> = records.iter().map(|pin_row| pin_row.serial).collect();
+        let mut rows = keeper.list_audited_pins(&keeper.list_candidates());
+        rows.retain(|pin_row| pin_row.phase() == PinPhase::Complete && !pin_row.is_purged);
+        let serials: HashSet<_> = rows.iter().map(|pin_row| pin_row.serial).collect();
         checked.retain(|serial, _| serials.contains(serial));
         keeper.unserved.lock().retain(|serial, _| serials.contains(serial));
-        for pin_row in records {
+        for pin_row in rows {
             let site = self.content.sites.get().get(&pin_row.site);
             if checked.get(&pin_row.serial) != Some(&site) {
                 let Some(is_served) = Box::pin(self.is_served(&pin_row)).await else { continue };
@@ -78,7 +78,7 @@ impl PinCalls {
     /// Whether the site still serves the pin, judged by one URL per path rule; `None` if a pinned
     /// response cannot be read now.
     async fn is_served(&self, pin_row: &PinRow) -> Option<bool> {
-        let pin = decrypt_description(&self.keeper.parts.sealer, pin_row);
+        let pin = decrypt_description(&self.keeper.setup.sealer, pin_row);
         // A pin of an earlier release lacks its options, which may be needed to find its URLs.
         let has_site = self.content.sites.get().get(&pin_row.site).is_some();
         let is_assumed_served = pin.selection.is_empty() && has_site;

@@ -25,12 +25,12 @@ pub(super) struct PinGroup<'a> {
     pub(super) attempt: Option<&'a PinRow>,
 }
 
-/// Groups records by the hash of their id.
+/// Groups rows by the hash of their id.
 pub(super) fn group_by_id<'a>(
-    records: impl Iterator<Item = &'a PinRow>,
+    rows: impl Iterator<Item = &'a PinRow>,
 ) -> impl Iterator<Item = PinGroup<'a>> {
     let mut groups = BTreeMap::new();
-    for pin_row in records {
+    for pin_row in rows {
         let group = groups
             .entry(&pin_row.id_hash[..])
             .or_insert(PinGroup { shown: pin_row, attempt: None });
@@ -54,9 +54,9 @@ pub(super) fn derive_state(pin_row: &PinRow) -> PinState {
     }
 }
 
-pub(super) fn count(records: &PinRows) -> PinCounts {
+pub(super) fn count(rows: &PinRows) -> PinCounts {
     let mut counts = PinCounts::default();
-    for group in group_by_id(records.iter().map(|pin_row| &**pin_row)) {
+    for group in group_by_id(rows.iter().map(|pin_row| &**pin_row)) {
         counts.add(derive_state(group.shown));
     }
     counts

@@ -21,8 +21,8 @@ impl PinKeeper {
     /// replaces it.
     pub(super) async fn keep_verifying(self: Arc<Self>) {
         loop {
-            for (key, _) in self.parts.store.list_protected() {
-                let bytes = self.parts.store.verify(&key).await.max(VERIFY_OBJECT_BYTES_MIN);
+            for (key, _) in self.setup.store.list_protected() {
+                let bytes = self.setup.store.verify(&key).await.max(VERIFY_OBJECT_BYTES_MIN);
                 tokio::time::sleep(Duration::from_millis(bytes * 1_000 / VERIFY_BYTES_S)).await;
             }
             tokio::time::sleep(VERIFY_PAUSE).await;
@@ -35,9 +35,9 @@ impl PinKeeper {
         loop {
             tokio::time::sleep(pauses.next_pause()).await;
             let mut is_repaired = true;
-            for key in self.parts.store.list_damaged() {
-                Box::pin(self.parts.upkeep.mend(&key)).await;
-                is_repaired &= !self.parts.store.is_damaged(&key);
+            for key in self.setup.store.list_damaged() {
+                Box::pin(self.setup.upkeep.mend(&key)).await;
+                is_repaired &= !self.setup.store.is_damaged(&key);
             }
             if is_repaired {
                 pauses.reset();

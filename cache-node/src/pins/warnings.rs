@@ -76,16 +76,16 @@ impl PinCalls {
         let refusals = &self.keeper.refusals;
         for round in 0_usize.. {
             tokio::time::sleep(ROUND_PAUSE).await;
-            let mut records = self.list_public_records();
-            let serials: HashSet<_> = records.iter().map(|pin_row| pin_row.serial).collect();
+            let mut rows = self.list_public_rows();
+            let serials: HashSet<_> = rows.iter().map(|pin_row| pin_row.serial).collect();
             refusals.serials.lock().retain(|serial| serials.contains(serial));
-            if !refusals.is_watched.swap(false, Ordering::Relaxed) || records.is_empty() {
+            if !refusals.is_watched.swap(false, Ordering::Relaxed) || rows.is_empty() {
                 continue;
             }
-            let first = round * SAMPLE_PINS % records.len();
-            records.rotate_left(first);
-            let others = records.split_off(SAMPLE_PINS.min(records.len()));
-            if self.probe_all(records).await {
+            let first = round * SAMPLE_PINS % rows.len();
+            rows.rotate_left(first);
+            let others = rows.split_off(SAMPLE_PINS.min(rows.len()));
+            if self.probe_all(rows).await {
                 let _ = tokio::time::timeout(ROUND_PAUSE, self.probe_all(others)).await;
             }
         }
@@ -94,30 +94,30 @@ impl PinCalls {
     /// Probes the pins with these ids, and those that have a warning from an earlier probe.
     pub(super) async fn probe_now(&self, ids: &HashSet<String>) {
         let refused = self.keeper.refusals.serials.lock().clone();
-        let mut records = self.list_public_records();
-        records.retain(|pin_row| {
+        let mut rows = self.list_public_rows();
+        rows.retain(|pin_row| {
             refused.contains(&pin_row.serial)
-                || ids.contains(&decrypt_description(&self.keeper.parts.sealer, pin_row).id)
+                || ids.contains(&decrypt_description(&self.keeper.setup.sealer, pin_row).id)
         });
-        let _ = tokio::time::timeout(PROBE_WAIT, self.probe_all(records)).await;
+        let _ = tokio::time::timeout(PROBE_WAIT, self.probe_all(rows)).await;
     }
 
-    fn list_public_records(&self) -> Vec<Arc<PinRow>> {
+    fn list_public_rows(&self) -> Vec<Arc<PinRow>> {
         self.content.directory.read_pins(|pins| {
-            pins.records().iter().filter(|it| it.is_public && !it.is_open).cloned().collect()
+            pins.rows().iter().filter(|it| it.is_public && !it.is_open).cloned().collect()
         })
     }
 
     /// Returns whether any result has changed.
-    async fn probe_all(&self, records: Vec<Arc<PinRow>>) -> bool {
-        let probes: Vec<_> = records.into_iter().map(|pin_row| self.probe(pin_row)).collect();
+    async fn probe_all(&self, rows: Vec<Arc<PinRow>>) -> bool {
+        let probes: Vec<_> = rows.into_iter().map(|pin_row| self.probe(pin_row)).collect();
         let changes: Vec<_> = stream::iter(probes).buffer_unordered(SAMPLE_PINS).collect().await;
         changes.contains(&Some(true))
     }
 
     /// Returns whether the result has changed; `None` if there is none.
     async fn probe(&self, pin_row: Arc<PinRow>) -> Option<bool> {
-        let pin = decrypt_description(&self.keeper.parts.sealer, &pin_row);
+        let pin = decrypt_description(&self.keeper.setup.sealer, &pin_row);
         // Only images and models have a first URL that every client requests.
         if pin.resolved.is_empty() {
             return None;

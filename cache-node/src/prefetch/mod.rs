@@ -73,7 +73,7 @@ impl PrefetchBody {
     }
 }
 
-/// The parts of the node that the calls about prefetches use.
+/// The components of the node that the calls about prefetches use.
 #[derive(Clone)]
 pub(crate) struct PrefetchCalls {
     pub(crate) content: ContentCalls,

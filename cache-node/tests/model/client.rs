@@ -109,7 +109,7 @@ pub(crate) fn compose_follow_up(
         .then(|| WireRequest { target: target.to_owned(), ..request.clone() })
 }
 
-/// Requests the rest of a cut download without a validator. wget leaves the range open, and aria2 names its end.
+/// Requests the rest of a truncated download without a validator. wget leaves the range open, and aria2 names its end.
 pub(crate) fn compose_resumption(
     world: &World,
     request: &WireRequest,
@@ -138,7 +138,7 @@ impl ConnectionParams {
 }
 
 /// Sends one request on a new connection. After a failure, returns the partial response, marked as
-/// cut.
+/// truncated.
 pub(crate) async fn send_request(
     dial: &ConnectionParams,
     request: &WireRequest,
@@ -163,7 +163,7 @@ pub(crate) async fn send_with_pause(
         Err(_) => Some(HUNG.to_owned()),
     };
     if let Some(failure) = failure {
-        response.cut = true;
+        response.truncated = true;
         response.headers.set(FAILURE_HEADER, failure);
     }
     WireResponse { body: received.into(), ..response }

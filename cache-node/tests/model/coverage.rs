@@ -47,7 +47,7 @@ const EXPECTED_RESPONSES: [(&str, ResponseTest); 20] = [
             && streams.any(|open| (open.since..open.until).contains(&it.sent))
     }),
     ("error pages", |_, it| crate::oracle::has_error_page(it)),
-    ("cut responses", |_, it| it.response.cut),
+    ("cut responses", |_, it| it.response.truncated),
     ("reads by the site's account", |history, it| {
         let world = &history.world;
         let readers = &world.scenario.readers[world.scenario.resources[it.visit.resource].group];

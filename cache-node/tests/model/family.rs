@@ -19,7 +19,7 @@ const COVERING_SEEDS_MIN: usize = 300;
 
 pub(crate) trait ScenarioFamily {
     type Scenario: Clone;
-    /// The record of one run.
+    /// The log of one run.
     type History: Display;
 
     const NAME: &str;

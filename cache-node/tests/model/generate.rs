@@ -259,7 +259,7 @@ impl StepWriter {
         let mut troubles = vec![
             Trouble::Errors(self.rng.pick(&[408, 425, 429, 500, 502, 503, 504, 520, 522, 530])),
             Trouble::Unreachable,
-            self.rng.pick(&[Trouble::CutsWholeBodies, Trouble::CutsAllBodies]),
+            self.rng.pick(&[Trouble::TruncatesWholeBodies, Trouble::TruncatesAllBodies]),
         ];
         // Shoal answers a hub's `HEAD` from the redirect, whatever the store would answer.
         troubles.extend((self.scenario.kind != UpstreamKind::Hub).then_some(Trouble::StoreErrors));

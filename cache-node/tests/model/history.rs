@@ -1,4 +1,4 @@
-//! The timed record of one run. It is the oracle's only input.
+//! The timed log of one run. It is the oracle's only input.
 
 use std::fmt;
 use std::sync::Arc;
@@ -130,8 +130,13 @@ impl fmt::Display for ClientExchange {
         }
         let start = response.body.iter().take(60).take_while(|byte| (b' '..=b'~').contains(byte));
         let start: String = start.map(|byte| char::from(*byte)).collect();
-        let cut = if response.cut { ", cut" } else { "" };
-        write!(out, " -> {} {start:?} ({} bytes{cut})", response.status, response.body.len())?;
+        let truncated = if response.truncated { ", cut" } else { "" };
+        write!(
+            out,
+            " -> {} {start:?} ({} bytes{truncated})",
+            response.status,
+            response.body.len()
+        )?;
         let shown = ["location", "content-range", "cache-status"];
         let mut values = shown.iter().filter_map(|name| response.headers.get(name));
         values.try_for_each(|value| write!(out, " {value}"))

@@ -172,10 +172,10 @@ async fn serve_connection(
         } else if response.status != 304 {
             response.headers.set("content-length", length.to_string());
         }
-        let cuts = trouble == Some(Trouble::CutsAllBodies)
-            || (trouble == Some(Trouble::CutsWholeBodies) && response.status == 200);
-        let cut = cuts && edition.is_some() && request.method == "GET" && length > 1;
-        let sent = match (request.method.as_str(), cut) {
+        let truncates = trouble == Some(Trouble::TruncatesAllBodies)
+            || (trouble == Some(Trouble::TruncatesWholeBodies) && response.status == 200);
+        let truncated = truncates && edition.is_some() && request.method == "GET" && length > 1;
+        let sent = match (request.method.as_str(), truncated) {
             ("HEAD", _) => 0,
             (_, true) => body.len() / 2,
             (_, false) => body.len(),
@@ -183,7 +183,7 @@ async fn serve_connection(
         let head =
             format!("HTTP/1.1 {} Mock\r\n{}\r\n", response.status, response.headers.to_text());
         stream.write_all(&[head.as_bytes(), &body[..sent]].concat()).await?;
-        if cut {
+        if truncated {
             return Ok(());
         }
     }

@@ -260,7 +260,7 @@ impl ScenarioRunner<'_> {
             let visit = visit.clone();
             let done = start.elapsed();
             next = compose_follow_up(world, &request, &response);
-            if resumes && response.cut {
+            if resumes && response.truncated {
                 next = compose_resumption(world, &request, &response);
             }
             let exchange = ClientExchange { visit, request, response, sent, done };

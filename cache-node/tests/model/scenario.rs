@@ -235,8 +235,8 @@ pub(crate) enum Trouble {
     Unreachable,
     StoreErrors,
     /// Bodies of 200s end halfway; ranges work.
-    CutsWholeBodies,
-    CutsAllBodies,
+    TruncatesWholeBodies,
+    TruncatesAllBodies,
     /// Content that is named by its digest has wrong bytes.
     FlipsBytes,
     /// Content that is named by its digest has an empty body.
@@ -343,7 +343,7 @@ pub(crate) enum PurgeScope {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     Visit(Visit),
-    /// A visit whose client reads the head, and reads the body only after these steps. It resumes a cut body.
+    /// A visit whose client reads the head, and reads the body only after these steps. It resumes a truncated body.
     PausedVisit(Visit, Vec<Step>),
     Change(UpstreamChange),
     Purge {

@@ -119,7 +119,7 @@ pub(crate) struct WireResponse {
     pub(crate) headers: HeaderLines,
     pub(crate) body: Bytes,
     /// The body was truncated.
-    pub(crate) cut: bool,
+    pub(crate) truncated: bool,
 }
 
 impl WireResponse {
@@ -132,7 +132,7 @@ impl WireResponse {
         self
     }
 
-    /// The open and the closed range for the rest of a cut body, if that ends after its file's first byte.
+    /// The open and the closed range for the rest of a truncated body, if that ends after its file's first byte.
     pub(crate) fn list_resuming_ranges(&self) -> Option<[String; 2]> {
         let start: usize = match self.status {
             200 => 0,
@@ -143,7 +143,7 @@ impl WireResponse {
         let length = self.headers.get("content-length").and_then(|it| it.parse::<usize>().ok());
         let last = length.and_then(|length| (start + length).checked_sub(1));
         let last = last.map(|last| last.to_string()).unwrap_or_default();
-        (self.cut && offset > 0)
+        (self.truncated && offset > 0)
             .then(|| [format!("bytes={offset}-"), format!("bytes={offset}-{last}")])
     }
 

@@ -257,10 +257,10 @@ fn check_takeovers(replies: &'static [ResumeReply], completes: bool) {
         cluster.kill("node-0");
     });
     if !completes {
-        // Each aborted download leaves a record, and a wrong digest a second one. They hold no content.
+        // Each aborted download leaves a memo, and a wrong digest a second one. They hold no content.
         let digests = replies.iter().filter(|it| matches!(it, ResumeReply::WrongDigest)).count();
-        let records = replies.len() + digests;
-        assert_eq!(cluster.metric("node-1", "shoal_store_objects"), records as f64);
+        let memos = replies.len() + digests;
+        assert_eq!(cluster.metric("node-1", "shoal_store_objects"), memos as f64);
         until("no body is stored", DEADLINE, || {
             (cluster.metric("node-1", "shoal_store_bytes") < CHUNK as f64).then_some(())
         });

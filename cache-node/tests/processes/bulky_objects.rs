@@ -145,7 +145,7 @@ fn a_download_outlives_the_holder_of_a_bulky_object() {
 }
 
 #[test]
-fn a_stopping_holder_cuts_no_download_of_a_replaced_object() {
+fn a_stopping_holder_breaks_no_download_of_a_replaced_object() {
     let _turn = wide_turn();
     let fixture = BulkyFixture::start();
     std::thread::scope(|scope| {
@@ -158,7 +158,7 @@ fn a_stopping_holder_cuts_no_download_of_a_replaced_object() {
 }
 
 #[test]
-fn a_purge_covers_a_lent_object_and_cuts_no_download() {
+fn a_purge_covers_a_lent_object_and_breaks_no_download() {
     let _turn = wide_turn();
     let fixture = BulkyFixture::start();
     let requests = fixture.origin.requests();
@@ -172,7 +172,7 @@ fn a_purge_covers_a_lent_object_and_cuts_no_download() {
 }
 
 #[test]
-fn a_recall_cuts_no_download_of_a_replaced_object() {
+fn a_recall_breaks_no_download_of_a_replaced_object() {
     let _turn = wide_turn();
     let fixture = BulkyFixture::start();
     let recall_and_replace = || {

@@ -11,7 +11,7 @@ use crate::common::{
 };
 use std::time::Duration;
 
-/// Body lengths, from one that fits in a record to one of several chunks.
+/// Body lengths, from one that fits in a row to one of several chunks.
 const LENGTHS: [usize; 4] = [700, 70_000, 1_500_000, 5_000_000];
 const OBJECTS: usize = 32;
 /// The deadline for a running node to respond.

@@ -73,7 +73,7 @@ fn nginx_needs_no_vary_header() {
 
 /// curl takes a `416` for the end of a download that it resumes.
 #[test]
-fn no_range_is_cut_from_a_page_that_nginx_compresses() {
+fn no_range_is_sliced_from_a_page_that_nginx_compresses() {
     let cluster = share_cluster(NODES);
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("page.html"), TEXT.as_bytes()).unwrap();
@@ -93,7 +93,7 @@ fn compress(bytes: &[u8]) -> Vec<u8> {
     encoder.finish().unwrap()
 }
 
-/// Like Caddy, this origin cuts a range from the plain bytes, and compresses it while it sends it.
+/// Like Caddy, this origin slices a range from the plain bytes, and compresses it while it sends it.
 #[test]
 fn a_range_that_the_origin_compresses_is_passed_on_and_not_stored() {
     let cluster = share_cluster(NODES);

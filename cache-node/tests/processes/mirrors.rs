@@ -111,8 +111,8 @@ fn containerd_never_waits_long_for_a_mirror() {
             );
         });
         scope.spawn(|| {
-            let (cut, took) = get(0, "dead", "1", &[]);
-            assert!(cut.is_err() && took < BODY_WAIT_MAX, "{took:?}");
+            let (truncated, took) = get(0, "dead", "1", &[]);
+            assert!(truncated.is_err() && took < BODY_WAIT_MAX, "{took:?}");
             // containerd resumes at the mirror first, and goes to the registry only after an error.
             let (reply, took) = get(0, "dead", "1", &[("range", "bytes=1500000-")]);
             assert!(reply.unwrap().head.status == 504 && took < REPEAT_WAIT_MAX, "{took:?}");

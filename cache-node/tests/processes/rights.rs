@@ -339,9 +339,9 @@ fn a_blob_is_stored_once_and_authorised_per_repository() {
     let wrong = format!("/v2/app/blobs/sha256:{}", hex(b"something else"));
     for node in [0, 1, 0] {
         let mut edge = scene.site.edge(node);
-        let cut = edge.request("GET", &wrong, &[("authorization", "Bearer ann-secret")]);
+        let truncated = edge.request("GET", &wrong, &[("authorization", "Bearer ann-secret")]);
         // If the mismatch is found before the first byte is sent, the response is an error instead.
-        let whole = cut.ok().map(|reply| reply.head).filter(|head| head.status < 500);
+        let whole = truncated.ok().map(|reply| reply.head).filter(|head| head.status < 500);
         assert!(whole.is_none(), "a whole response with the wrong digest: {whole:?}");
     }
     let log = scene.cluster.data_dir().join("logs/node-0.log");

@@ -9,7 +9,7 @@
 //! | [`budget`] | PURE: divides the origin budget of a site among the nodes |
 //! | [`fences`] | PURE: matches objects against purges |
 //! | `witnesses` | PURE: when nodes may serve without the tier, and when a purge has succeeded |
-//! | [`pins`] | pins: their records, each node's mirror, and the placement of their copies |
+//! | [`pins`] | pins: their rows, each node's mirror, and the placement of their copies |
 //! | [`facts`] | what every member reports about its own process |
 //! | [`history_journal`] | keeps a member's events on disk until they are committed |
 //! | `support` | whether members of other versions may join, and can read a site |

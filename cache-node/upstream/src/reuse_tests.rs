@@ -276,7 +276,7 @@ async fn count_new_connections(origin: &TlsOrigin, client: &OriginClient, is_new
 }
 
 #[tokio::test]
-async fn a_purge_or_a_request_can_rule_out_open_connections_and_cuts_no_response() {
+async fn a_purge_or_a_request_can_rule_out_open_connections_and_breaks_no_response() {
     let origin = start_tls_origin(&[b"h2", b"http/1.1"]).await;
     let position = Arc::new(AtomicUsize::new(0));
     let purged = Arc::clone(&position);

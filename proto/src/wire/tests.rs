@@ -73,7 +73,7 @@ proptest! {
     fn damaged_manifest_is_refused_or_within_limits(
         manifest in manifest(),
         flips in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..6),
-        cut in any::<prop::sample::Index>(),
+        kept in any::<prop::sample::Index>(),
     ) {
         let mut bytes = v1::Manifest::from(&manifest).encode_to_vec();
         for (at, value) in flips {
@@ -81,7 +81,7 @@ proptest! {
             bytes[at] ^= value;
         }
         within_limits(&bytes)?;
-        bytes.truncate(cut.index(bytes.len()));
+        bytes.truncate(kept.index(bytes.len()));
         within_limits(&bytes)?;
     }
 }

@@ -2,7 +2,7 @@
 //! a megabyte, and every member that joins or leaves changes it, so nodes receive only the
 //! differences.
 //!
-//! Invariants: the view changes only when all parts of a change have arrived; older data never
+//! Invariants: the view changes only when all pieces of a change have arrived; older data never
 //! replaces newer data; a node detects a missed change by the number of members.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,10 +13,10 @@ use shoal_proto::wire::{WireError, v1};
 
 use super::{ClusterView, Member, Role};
 
-/// Collects the parts of a view change, and tracks the position of the last one applied.
+/// Collects the pieces of a view change, and tracks the position of the last one applied.
 #[derive(Debug, Default)]
 pub struct ViewChanges {
-    parts: Vec<v1::ViewChange>,
+    pieces: Vec<v1::ViewChange>,
     position: u64,
 }
 
@@ -31,23 +31,23 @@ impl ViewChanges {
         *self = Self::default();
     }
 
-    /// Adds a part of a change; returns the changed `view` after the last part.
+    /// Adds a piece of a change; returns the changed `view` after the last piece.
     ///
     /// # Errors
-    /// When a part exceeds a limit, or the result's member count differs from that of the
+    /// When a piece exceeds a limit, or the result's member count differs from that of the
     /// super-node's view. The next change must then be a full view.
-    pub fn add_part(
+    pub fn add_piece(
         &mut self,
         view: &ClusterView,
-        part: v1::ViewChange,
+        piece: v1::ViewChange,
     ) -> Result<Option<ClusterView>, WireError> {
-        let continues = part.continues;
-        self.parts.push(part);
-        if continues && self.parts.len() < VIEW_PIECES_MAX {
+        let continues = piece.continues;
+        self.pieces.push(piece);
+        if continues && self.pieces.len() < VIEW_PIECES_MAX {
             return Ok(None);
         }
-        let parts = std::mem::take(&mut self.parts);
-        let applied = self.apply(view, parts);
+        let pieces = std::mem::take(&mut self.pieces);
+        let applied = self.apply(view, pieces);
         if applied.is_err() {
             self.reset();
         }
@@ -57,9 +57,9 @@ impl ViewChanges {
     fn apply(
         &mut self,
         view: &ClusterView,
-        parts: Vec<v1::ViewChange>,
+        pieces: Vec<v1::ViewChange>,
     ) -> Result<ClusterView, WireError> {
-        let Some(last) = parts.last() else { return Ok(view.clone()) };
+        let Some(last) = pieces.last() else { return Ok(view.clone()) };
         let position = last.members_position;
         let count = last.members_count as usize;
         let newer = last.epoch >= view.epoch;
@@ -75,7 +75,7 @@ impl ViewChanges {
             next.term = last.term;
         }
         let mut members = if position >= self.position {
-            merge(&view.members, parts)?
+            merge(&view.members, pieces)?
         } else {
             // The change comes from a super-node that is lagging: keep the known members.
             view.members.to_vec()
@@ -93,13 +93,13 @@ impl ViewChanges {
     }
 }
 
-fn merge(known: &[Member], parts: Vec<v1::ViewChange>) -> Result<Vec<Member>, WireError> {
-    let is_full_view = parts.first().is_some_and(|part| part.from_scratch);
+fn merge(known: &[Member], pieces: Vec<v1::ViewChange>) -> Result<Vec<Member>, WireError> {
+    let is_full_view = pieces.first().is_some_and(|piece| piece.from_scratch);
     let known = if is_full_view { &[] } else { known };
     let find = |id: NodeId| known.binary_search_by_key(&id, |member| member.id).ok();
     let mut changed: BTreeMap<NodeId, Option<Member>> = BTreeMap::new();
-    for part in parts {
-        let states = [(true, part.up), (false, part.down)];
+    for piece in pieces {
+        let states = [(true, piece.up), (false, piece.down)];
         for (up, id) in
             states.into_iter().flat_map(|(up, ids)| ids.into_iter().map(move |id| (up, id)))
         {
@@ -107,11 +107,11 @@ fn merge(known: &[Member], parts: Vec<v1::ViewChange>) -> Result<Vec<Member>, Wi
             let before = changed.remove(&id).unwrap_or_else(|| Some(known[find(id)?].clone()));
             changed.insert(id, before.map(|member| Member { up, ..member }));
         }
-        for member in part.members {
+        for member in piece.members {
             let member = Member::try_from(member)?;
             changed.insert(member.id, Some(member));
         }
-        changed.extend(part.removed.into_iter().map(|id| (NodeId(id), None)));
+        changed.extend(piece.removed.into_iter().map(|id| (NodeId(id), None)));
         if changed.len() > 2 * MEMBERS_MAX {
             let expected = format!("at most {MEMBERS_MAX} members");
             return Err(WireError::field("members", changed.len(), expected));
@@ -150,9 +150,9 @@ mod tests {
         view.members.iter().map(|member| (member.id.0, member.up)).collect()
     }
 
-    /// Applies a change that has a single part.
+    /// Applies a change that has a single piece.
     fn apply_change(changes: &mut ViewChanges, view: &mut ClusterView, change: v1::ViewChange) {
-        *view = changes.add_part(view, change).unwrap().unwrap();
+        *view = changes.add_piece(view, change).unwrap().unwrap();
     }
 
     #[test]
@@ -171,13 +171,13 @@ mod tests {
     }
 
     #[test]
-    fn change_is_applied_after_its_last_part() {
+    fn change_is_applied_after_its_last_piece() {
         let mut changes = ViewChanges::default();
         let mut view = ClusterView::default();
         let scratch = true;
         let more = true;
-        let part = v1::ViewChange { from_scratch: scratch, continues: more, ..change(3, &[1], 2) };
-        assert_eq!(changes.add_part(&view, part).unwrap(), None);
+        let piece = v1::ViewChange { from_scratch: scratch, continues: more, ..change(3, &[1], 2) };
+        assert_eq!(changes.add_piece(&view, piece).unwrap(), None);
         apply_change(
             &mut changes,
             &mut view,
@@ -206,7 +206,7 @@ mod tests {
         let mut view = ClusterView::default();
         let first = v1::ViewChange { from_scratch: true, ..change(3, &[1, 2], 2) };
         apply_change(&mut changes, &mut view, first);
-        let error = changes.add_part(&view, change(9, &[4], 4)).unwrap_err();
+        let error = changes.add_piece(&view, change(9, &[4], 4)).unwrap_err();
         assert_eq!((error.field, changes.position()), ("members", 0));
     }
 

@@ -38,7 +38,7 @@ pub use self::sizes::PIECE_BYTES_MIN;
 
 /// Longest wait of a request or a fetch for its share.
 const ADMISSION_WAIT_MAX: Duration = Duration::from_secs(1);
-/// Longest wait of a response that has begun, and would be cut.
+/// Longest wait of a response that has begun, and would be aborted.
 const CONTINUATION_WAIT_MAX: Duration = Duration::from_secs(30);
 /// How often a waiter checks the budget.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);

@@ -5,8 +5,8 @@
 use super::MemoryUse;
 use super::sizes::PIECE_BYTES_MIN;
 
-/// The marks are in parts of the capacity.
-const PARTS: u64 = 64;
+/// The marks are in shares of the capacity.
+const MARK_DIVISOR: u64 = 64;
 /// The large windows of HTTP/2.
 const WINDOW_MARK: u64 = 24;
 /// Extras for transfers of any pace.
@@ -23,7 +23,7 @@ const FETCH_MARK: u64 = 59;
 const CONTINUATION_MARK: u64 = 60;
 /// New connections and streams, whose site is not known yet.
 const CONNECTION_MARK: u64 = 62;
-/// A site may pass its marks by this many parts, less what it holds.
+/// A site may pass its marks by this many shares, less what it holds.
 const SITE_RESERVE_DIVISOR: u64 = 8;
 /// Slow transfers may hold this part of the capacity as extras, or half of what exceeds
 /// [`SHARES_BYTES`] if that is more. They cannot give them back when further clients arrive.
@@ -44,7 +44,7 @@ pub struct MemoryLevel {
 
 impl MemoryLevel {
     fn mark_bytes(self, mark: u64) -> u64 {
-        self.capacity_bytes * mark / PARTS
+        self.capacity_bytes * mark / MARK_DIVISOR
     }
 
     fn site_mark_bytes(self, mark: u64, site_bytes: u64) -> u64 {

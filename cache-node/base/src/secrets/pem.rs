@@ -108,7 +108,7 @@ fn next_section<'a>(bytes: &'a [u8], at: &mut usize) -> Result<Option<Section<'a
                 open = Some((start, label));
             }
             (None, None) => {
-                if line.windows(BEGIN.len()).any(|part| part == BEGIN) {
+                if line.windows(BEGIN.len()).any(|window| window == BEGIN) {
                     return Err((Some(number(start)), SecretFault::Indented));
                 }
             }
@@ -117,7 +117,7 @@ fn next_section<'a>(bytes: &'a [u8], at: &mut usize) -> Result<Option<Section<'a
                     check_line(label, line).map_err(|fault| (Some(number(start)), fault))?;
                     continue;
                 };
-                if after.windows(BEGIN.len()).any(|part| part == BEGIN) {
+                if after.windows(BEGIN.len()).any(|window| window == BEGIN) {
                     return Err((Some(number(start)), SecretFault::Joined));
                 }
                 if after.strip_prefix(label).is_none_or(|rest| rest.trim_ascii_end() != DASHES) {

@@ -59,13 +59,13 @@ fn split(text: &str, separator: char) -> impl Iterator<Item = &str> {
 }
 
 fn parse_member(text: &str) -> Option<CacheStatusEntry> {
-    let mut parts = split(text, ';').map(str::trim);
+    let mut parameters = split(text, ';').map(str::trim);
     let mut entry =
-        CacheStatusEntry { cache: parse_value(parts.next()?)?, ..CacheStatusEntry::default() };
-    for part in parts.take(PARAMETERS_MAX) {
-        match part.split_once('=') {
+        CacheStatusEntry { cache: parse_value(parameters.next()?)?, ..CacheStatusEntry::default() };
+    for parameter in parameters.take(PARAMETERS_MAX) {
+        match parameter.split_once('=') {
             Some((name, value)) => entry.set(name, Some(parse_value(value)?)),
-            None => entry.set(part, None),
+            None => entry.set(parameter, None),
         }
     }
     Some(entry)

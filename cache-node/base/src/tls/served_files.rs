@@ -166,7 +166,10 @@ impl ServedCertificate {
 
     /// Whether it is in Caddy's directory for a test CA, which clients do not trust.
     pub(super) fn is_staging(&self) -> bool {
-        self.cert.path().iter().any(|part| part.as_encoded_bytes().starts_with(b"acme-staging-"))
+        self.cert
+            .path()
+            .iter()
+            .any(|segment| segment.as_encoded_bytes().starts_with(b"acme-staging-"))
     }
 
     /// The file, the names and the validity.

@@ -33,17 +33,17 @@ pub(super) fn parse(parent: &str, state: &str) -> SpanContext {
 
 /// Parses `version-trace-span-flags`.
 fn parse_parent(parent: &str) -> Option<(TraceId, SpanId, TraceFlags)> {
-    let mut parts = parent.split('-');
+    let mut fields = parent.split('-');
     let mut hex = |length: usize| {
         let digits = |byte: u8| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte);
-        parts.next().filter(|part| part.len() == length && part.bytes().all(digits))
+        fields.next().filter(|field| field.len() == length && field.bytes().all(digits))
     };
     let version = hex(2)?;
     let trace = hex(32)?;
     let span = hex(16)?;
     let flags = hex(2)?;
     // Later versions may append fields.
-    if version == "ff" || (version == "00" && parts.next().is_some()) {
+    if version == "ff" || (version == "00" && fields.next().is_some()) {
         return None;
     }
     // Unknown flags are not propagated (section 3.2.2.5).

@@ -46,7 +46,7 @@ pub fn reply(
     };
     let (status, range) = match selection {
         ObjectSelection::Whole => (knobs.status.unwrap_or(StatusCode::OK), None),
-        ObjectSelection::Part { first, last } => {
+        ObjectSelection::Slice { first, last } => {
             (StatusCode::PARTIAL_CONTENT, Some(format!("bytes {first}-{last}/{size}")))
         }
         ObjectSelection::NotModified => (StatusCode::NOT_MODIFIED, None),
@@ -55,7 +55,7 @@ pub fn reply(
         }
     };
     let (first, length) = match selection {
-        ObjectSelection::Part { first, last } => (first, last + 1 - first),
+        ObjectSelection::Slice { first, last } => (first, last + 1 - first),
         _ => (0, size),
     };
     if selection == ObjectSelection::NotModified {

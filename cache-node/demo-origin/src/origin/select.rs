@@ -23,7 +23,7 @@ pub enum ObjectSelection {
     /// 200: all of it.
     Whole,
     /// 206: this part.
-    Part {
+    Slice {
         /// Offset of its first byte.
         first: u64,
         /// Offset of its last byte, not beyond the object.
@@ -93,11 +93,11 @@ fn parse_range(text: &str, size_bytes: u64) -> ObjectSelection {
         _ if first.is_empty() && last.is_empty() => ObjectSelection::Whole,
         (_, suffix) if first.is_empty() => match suffix.min(size_bytes) {
             0 => ObjectSelection::Unsatisfiable,
-            suffix => ObjectSelection::Part { first: size_bytes - suffix, last: size_bytes - 1 },
+            suffix => ObjectSelection::Slice { first: size_bytes - suffix, last: size_bytes - 1 },
         },
         (first, last) if last < first => ObjectSelection::Whole,
         (first, _) if first >= size_bytes => ObjectSelection::Unsatisfiable,
-        (first, last) => ObjectSelection::Part { first, last: last.min(size_bytes - 1) },
+        (first, last) => ObjectSelection::Slice { first, last: last.min(size_bytes - 1) },
     }
 }
 
@@ -121,16 +121,16 @@ mod tests {
     }
 
     const WHOLE: ObjectSelection = ObjectSelection::Whole;
-    const PART: fn(u64, u64) -> ObjectSelection =
-        |first, last| ObjectSelection::Part { first, last };
+    const SLICE: fn(u64, u64) -> ObjectSelection =
+        |first, last| ObjectSelection::Slice { first, last };
 
     #[test]
     fn every_form_of_single_range_is_parsed() {
-        assert_eq!(select_with(&[("range", "bytes=0-99")]), PART(0, 99));
-        assert_eq!(select_with(&[("range", "bytes=900-")]), PART(900, 999));
-        assert_eq!(select_with(&[("range", "bytes=-100")]), PART(900, 999));
-        assert_eq!(select_with(&[("range", "bytes=-5000")]), PART(0, 999));
-        assert_eq!(select_with(&[("range", "Bytes=999-99999999999999999999")]), PART(999, 999));
+        assert_eq!(select_with(&[("range", "bytes=0-99")]), SLICE(0, 99));
+        assert_eq!(select_with(&[("range", "bytes=900-")]), SLICE(900, 999));
+        assert_eq!(select_with(&[("range", "bytes=-100")]), SLICE(900, 999));
+        assert_eq!(select_with(&[("range", "bytes=-5000")]), SLICE(0, 999));
+        assert_eq!(select_with(&[("range", "Bytes=999-99999999999999999999")]), SLICE(999, 999));
         assert_eq!(select_with(&[("range", "bytes=1000-")]), ObjectSelection::Unsatisfiable);
         assert_eq!(select_with(&[("range", "bytes=-0")]), ObjectSelection::Unsatisfiable);
     }
@@ -178,11 +178,11 @@ mod tests {
     #[test]
     fn if_range_uses_strong_comparison() {
         let range = ("range", "bytes=0-9");
-        assert_eq!(select_with(&[range, ("if-range", "\"abc\"")]), PART(0, 9));
+        assert_eq!(select_with(&[range, ("if-range", "\"abc\"")]), SLICE(0, 9));
         assert_eq!(select_with(&[range, ("if-range", "W/\"abc\"")]), WHOLE);
         assert_eq!(select_with(&[range, ("if-range", "\"old\"")]), WHOLE);
         let same = httpdate::fmt_http_date(validators().last_modified);
-        assert_eq!(select_with(&[range, ("if-range", &same)]), PART(0, 9));
+        assert_eq!(select_with(&[range, ("if-range", &same)]), SLICE(0, 9));
         assert_eq!(select_with(&[range, ("if-range", "Wed, 01 Jan 2098 00:00:00 GMT")]), WHOLE);
     }
 

@@ -24,7 +24,7 @@ use crate::config::known_names::{
 };
 use crate::config::options::SetCookie;
 use crate::config::rules::{CachingRules, LifetimeMode};
-use crate::hash::add_part;
+use crate::hash::add_field;
 use crate::message::cookies::{list_possible_names, retain_cookies, split_cookies};
 use crate::message::{digest, hop};
 use crate::site::Site;
@@ -179,8 +179,8 @@ impl ClientCredentials {
         }
         let mut hasher = blake3::Hasher::new();
         for name in &self.names {
-            add_part(&mut hasher, name.as_ref());
-            headers.get_all(name).iter().for_each(|line| add_part(&mut hasher, line.as_bytes()));
+            add_field(&mut hasher, name.as_ref());
+            headers.get_all(name).iter().for_each(|line| add_field(&mut hasher, line.as_bytes()));
         }
         Some(*hasher.finalize().as_bytes())
     }

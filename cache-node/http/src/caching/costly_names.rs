@@ -2,7 +2,7 @@
 //! `cookie _ga`.
 //!
 //! Invariants: this module decides nothing, and returns no value of a header, cookie or parameter.
-//! Clients choose the names, so a name is cut where it stops looking like one.
+//! Clients choose the names, so a name is truncated where it stops looking like one.
 
 use http::HeaderMap;
 use http::header::{COOKIE, HeaderName, REFERER, SET_COOKIE, USER_AGENT, VARY};
@@ -24,7 +24,7 @@ const IDENTIFIER_BYTES_MIN: usize = 8;
 /// A longer word may be an identifier even without a digit.
 const WORD_BYTES_MAX: usize = 24;
 
-/// The parts of a request that give its visitor a separate copy of a cacheable response.
+/// The segments of a request that give its visitor a separate copy of a cacheable response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SplittingNames {
     /// The cookies outside the cache key, if the response varies by `Cookie`.
@@ -70,11 +70,11 @@ impl SplittingNames {
 }
 
 /// The path of a target, and its parameters without the tracking ones.
-pub fn list_page_parts(target: &str) -> Vec<&str> {
-    let is_tracking = |part: &str| {
-        part.split_once('=').and_then(|(name, _)| find_tracking_pattern(name)).is_some()
+pub fn list_page_segments(target: &str) -> Vec<&str> {
+    let is_tracking = |segment: &str| {
+        segment.split_once('=').and_then(|(name, _)| find_tracking_pattern(name)).is_some()
     };
-    target.split(['?', '&']).filter(|part| !is_tracking(part)).collect()
+    target.split(['?', '&']).filter(|segment| !is_tracking(segment)).collect()
 }
 
 /// The names behind a reason, if it has any. For [`UncachedReason::Credentials`], `request` must be
@@ -135,15 +135,15 @@ fn collect_names(names: impl Iterator<Item = String>) -> Vec<String> {
 fn format_name(kind: &str, name: &str) -> String {
     const SEPARATORS: [char; 3] = ['-', '_', '.'];
     let mut shown = 0;
-    for part in name.split_inclusive(SEPARATORS) {
-        let word = part.trim_end_matches(SEPARATORS).as_bytes();
+    for segment in name.split_inclusive(SEPARATORS) {
+        let word = segment.trim_end_matches(SEPARATORS).as_bytes();
         let is_plain = word.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'*')
             && word.len() <= WORD_BYTES_MAX
             && (word.len() < IDENTIFIER_BYTES_MIN || !word.iter().any(u8::is_ascii_digit));
-        if !is_plain || shown + part.len() > NAME_BYTES_MAX {
+        if !is_plain || shown + segment.len() > NAME_BYTES_MAX {
             return format!("{kind} {}*", &name[..shown]);
         }
-        shown += part.len();
+        shown += segment.len();
     }
     format!("{kind} {name}")
 }

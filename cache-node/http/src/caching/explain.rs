@@ -23,20 +23,20 @@ pub fn describe_rule(site: &Site) -> String {
 }
 
 /// Lists what the cache key of a URL contains besides the site, without the values of headers.
-pub fn list_key_parts(url: &ResolvedUrl) -> Vec<String> {
+pub fn list_key_components(url: &ResolvedUrl) -> Vec<String> {
     let site = &url.site;
     let key = &url.site.key;
     let target = key.target(&url.target);
-    let mut parts = if upstream::shared_digest(site, &target).is_some() {
+    let mut components = if upstream::shared_digest(site, &target).is_some() {
         vec!["the digest in the URL".to_owned()]
     } else {
         let host = site.host_in_keys(&url.authority);
         vec![format!("host {host}"), format!("path and query {target}")]
     };
-    parts.extend(key.scheme.then(|| "scheme".to_owned()));
-    parts.extend(key.headers.iter().map(|name| format!("header {name}")));
-    parts.extend(key.cookies.iter().map(|name| format!("cookie {name}")));
-    parts
+    components.extend(key.scheme.then(|| "scheme".to_owned()));
+    components.extend(key.headers.iter().map(|name| format!("header {name}")));
+    components.extend(key.cookies.iter().map(|name| format!("cookie {name}")));
+    components
 }
 
 /// The setting or header that determined a response's lifetime, and its value.

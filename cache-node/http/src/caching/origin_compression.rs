@@ -3,7 +3,7 @@
 //! An origin that compresses while it sends ignores ranges, as nginx does, or counts them in plain
 //! bytes, as Caddy does. Its response does not show which, so only the origin can continue a download.
 //!
-//! Invariant: a range is cut from a compressed body only if its sender offers ranges of those bytes.
+//! Invariant: a range is sliced from a compressed body only if its sender offers ranges of those bytes.
 
 use http::header::{ACCEPT_ENCODING, ACCEPT_RANGES, CONTENT_ENCODING, ETAG, RANGE};
 use http::{HeaderMap, HeaderValue};
@@ -23,7 +23,7 @@ use crate::site::Site;
 const PAGE_TYPES: [&str; 5] =
     ["text/html", "text/css", "text/javascript", "application/javascript", "image/svg+xml"];
 
-/// Whether a range may be cut from a stored response. A body that was compressed while it was sent
+/// Whether a range may be sliced from a stored response. A body that was compressed while it was sent
 /// lacks `Accept-Ranges`, or has a weak entity-tag.
 pub fn allows_range(conditions: &HeaderMap, stored: &ObjectHead) -> bool {
     let offers_ranges =

@@ -25,7 +25,7 @@ use http::{HeaderMap, StatusCode};
 use shoal_proto::limits::{CHUNK_BYTES_MAX, OBJECT_BYTES_MAX};
 use shoal_proto::{Freshness, Header, ObjectHead, ObjectKey};
 
-use crate::hash::{add_part, to_key};
+use crate::hash::{add_field, to_key};
 use crate::message::hop::{self, PARTS_HEADER};
 use crate::message::resume::{self, Continuation, ResponseHead};
 use crate::message::{range, store_headers};
@@ -92,8 +92,8 @@ impl ObjectPart {
         let mut hasher = blake3::Hasher::new_keyed(secret);
         hasher.update(b"shoal part v1").update(whole.as_bytes());
         hasher.update(&self.total.to_le_bytes()).update(&u64::from(self.number).to_le_bytes());
-        add_part(&mut hasher, &self.tag);
-        add_part(&mut hasher, self.modified.as_deref().unwrap_or_default());
+        add_field(&mut hasher, &self.tag);
+        add_field(&mut hasher, self.modified.as_deref().unwrap_or_default());
         if let Some(clip) = &self.clip {
             hasher.update(&clip.start.to_le_bytes()).update(&clip.end.to_le_bytes());
         }

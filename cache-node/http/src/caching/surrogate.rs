@@ -40,9 +40,10 @@ pub(super) fn parse_directives(headers: &HeaderMap) -> Option<SurrogateDirective
         if !closed {
             return None;
         }
-        let mut parts = split_unquoted(piece, b';').map(|(part, _)| part.trim_ascii());
-        let directive = parts.next().unwrap_or_default();
-        match (parts.next().unwrap_or_default(), parts.next()) {
+        let mut parameters =
+            split_unquoted(piece, b';').map(|(parameter, _)| parameter.trim_ascii());
+        let directive = parameters.next().unwrap_or_default();
+        match (parameters.next().unwrap_or_default(), parameters.next()) {
             (b"", None) => add(&mut general, directive),
             (target, None) if target.eq_ignore_ascii_case(DEVICE) => add(&mut mine, directive),
             _ => {}

@@ -25,7 +25,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use shoal_proto::{Header, ObjectHead, ObjectKey};
 
 use super::syntax::split_unquoted;
-use crate::hash::{add_part, to_key};
+use crate::hash::{add_field, to_key};
 use crate::message::codings;
 use crate::message::hop::{VARIANT_HEADER, is_alias, members};
 use crate::site::Site;
@@ -242,15 +242,15 @@ fn mark(secret: &[u8; 32], names: &[HeaderName], request: &HeaderMap) -> blake3:
     let mut hasher = blake3::Hasher::new_keyed(secret);
     hasher.update(b"shoal selected v1");
     for name in names {
-        add_part(&mut hasher, name.as_str().as_bytes());
+        add_field(&mut hasher, name.as_str().as_bytes());
         if request.contains_key(name) {
-            add_part(&mut hasher, &normalised(name, request))
+            add_field(&mut hasher, &normalised(name, request))
         } else {
-            add_part(&mut hasher, b"\0absent")
+            add_field(&mut hasher, b"\0absent")
         }
         for alias in request.keys().filter(|other| is_alias(other.as_str(), name.as_str())) {
-            add_part(&mut hasher, alias.as_ref());
-            add_part(&mut hasher, &normalised(alias, request));
+            add_field(&mut hasher, alias.as_ref());
+            add_field(&mut hasher, &normalised(alias, request));
         }
     }
     hasher.finalize()

@@ -13,7 +13,7 @@ use super::errors::InvalidSetting;
 use super::known_names::{TRACKING, find_tracking_pattern};
 use super::lists::{header_name, read_list};
 use super::query::{QueryConfig, QueryKeyword};
-use crate::hash::{add_part, to_key};
+use crate::hash::{add_field, to_key};
 use crate::message::cookies::{
     has_open_quote, list_possible_names, may_match_name, retain_cookies, split_cookies,
 };
@@ -132,19 +132,19 @@ impl KeyRules {
         }
         let mut hasher = blake3::Hasher::new_keyed(secret);
         hasher.update(b"shoal keyed v1").update(url.as_bytes());
-        let mut part = |found: Option<&[u8]>| {
+        let mut add = |found: Option<&[u8]>| {
             hasher.update(&[u8::from(found.is_some())]);
-            add_part(&mut hasher, found.unwrap_or_default());
+            add_field(&mut hasher, found.unwrap_or_default());
         };
         for name in &self.headers {
-            part(hop::join_header(headers, name).as_deref());
+            add(hop::join_header(headers, name).as_deref());
         }
         for name in &self.cookies {
-            part(cookie(headers, name));
+            add(cookie(headers, name));
         }
-        part(self.scheme.then_some(&[u8::from(secure)]));
+        add(self.scheme.then_some(&[u8::from(secure)]));
         if self.has_unclear_cookies(headers) {
-            part(hop::join_header(headers, &COOKIE).as_deref());
+            add(hop::join_header(headers, &COOKIE).as_deref());
         }
         to_key(&hasher)
     }

@@ -51,7 +51,9 @@ pub(super) fn read_extensions(
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_".contains(c);
     let mut suffixes = read_list(extensions, LIST_MAX, "extensions", WRITE, |extension| {
         let is_valid = extension.len() <= EXTENSION_BYTES_MAX
-            && extension.split('.').all(|part| !part.is_empty() && part.chars().all(is_plain));
+            && extension
+                .split('.')
+                .all(|segment| !segment.is_empty() && segment.chars().all(is_plain));
         is_valid.then(|| format!(".{}", extension.to_ascii_lowercase()))
     })?;
     suffixes.sort_unstable();

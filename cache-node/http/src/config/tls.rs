@@ -76,14 +76,14 @@ mod tests {
 
     #[test]
     fn invalid_settings_are_refused_without_their_content() {
-        for (keys, part) in [
+        for (keys, phrase) in [
             ("ca = \"../hunter2\"", "not a path"),
             ("client_cert = \"a\", client_key = \"BEGIN hunter2\"", "client_key"),
             ("client_key = \"a\"", "client_cert too"),
             ("server_name = \"a.test:443\"", "without a port"),
         ] {
             let error = read(keys).unwrap_err();
-            assert!(error.contains(part) && !error.contains("hunter2"), "{error}");
+            assert!(error.contains(phrase) && !error.contains("hunter2"), "{error}");
         }
     }
 

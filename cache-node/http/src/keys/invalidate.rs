@@ -67,8 +67,9 @@ pub fn targets(
 fn list_object_urls(target: &str, response: &HeaderMap) -> Vec<String> {
     let is_s3 = response.contains_key("x-amz-request-id");
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
-    let is_part = |it: &str| it == "comp=block" || it.starts_with("partNumber=");
-    if !(is_s3 || response.contains_key("x-ms-request-id")) || query.split('&').any(is_part) {
+    let is_upload_piece = |it: &str| it == "comp=block" || it.starts_with("partNumber=");
+    if !(is_s3 || response.contains_key("x-ms-request-id")) || query.split('&').any(is_upload_piece)
+    {
         return Vec::new();
     }
     let is_kept = |it: &&str| {

@@ -1,13 +1,13 @@
 //! Cache keys: keyed hashes, so that neither the index nor logs contain URLs.
 //!
-//! Invariants: different inputs have different encodings, since every part is preceded by its
+//! Invariants: different inputs have different encodings, since every field is preceded by its
 //! length. Path and query are normalised (see `target` and `spellings`). Keys of variants are derived from these
 //! keys (see `vary`).
 
 use shoal_proto::ObjectKey;
 
 use super::invalidate::find_linked_object;
-use crate::hash::{add_part, to_key};
+use crate::hash::{add_field, to_key};
 use crate::message::digest::UrlDigest;
 use crate::site::Site;
 use crate::upstream::earlier_releases::former_key_digest;
@@ -199,20 +199,20 @@ fn key_for_spelling(
 ) -> ObjectKey {
     let mut hasher = blake3::Hasher::new_keyed(secret);
     hasher.update(domain);
-    let mut part = |bytes: &[u8]| add_part(&mut hasher, bytes);
-    part(site.name().as_bytes());
+    let mut add = |bytes: &[u8]| add_field(&mut hasher, bytes);
+    add(site.name().as_bytes());
     if let Some(digest) = digest {
         // No host has this name.
-        part(b"sha256:");
-        part(digest.kind.name().as_bytes());
-        part(&digest.sha256);
+        add(b"sha256:");
+        add(digest.kind.name().as_bytes());
+        add(&digest.sha256);
     } else {
-        part(site.host_in_keys(client_authority).as_bytes());
-        part(target.as_bytes());
+        add(site.host_in_keys(client_authority).as_bytes());
+        add(target.as_bytes());
         // Another path at the origin has other content.
         if site.routing.maps_paths() {
-            part(site.routing.stripped.as_bytes());
-            part(site.routing.added.as_bytes());
+            add(site.routing.stripped.as_bytes());
+            add(site.routing.added.as_bytes());
         }
     }
     to_key(&hasher)

@@ -16,7 +16,7 @@ use shoal_proto::limits::{LABELS_MAX, PATH_LEVELS_MAX, PORTABLE_LABELS_MAX};
 use shoal_proto::{Labels, ObjectKey};
 
 use super::tags::{compound_tags, split_tags};
-use crate::hash::add_part;
+use crate::hash::add_field;
 use crate::site::Site;
 use crate::upstream::spellings;
 use crate::uri::target;
@@ -224,8 +224,8 @@ fn plain_path(target: &str) -> Cow<'_, str> {
 fn label(secret: &[u8; 32], kind: u8, site: &str, text: &str) -> u64 {
     let mut hasher = blake3::Hasher::new_keyed(secret);
     hasher.update(b"shoal label v1").update(&[kind]);
-    add_part(&mut hasher, site.as_bytes());
-    add_part(&mut hasher, text.as_bytes());
+    add_field(&mut hasher, site.as_bytes());
+    add_field(&mut hasher, text.as_bytes());
     let mut first = [0; 8];
     hasher.finalize_xof().fill(&mut first);
     u64::from_le_bytes(first)
@@ -387,7 +387,7 @@ mod tests {
             above in prop::collection::vec("[a-z%]{0,3}", 0..25),
             below in "[a-z/]{0,20}",
         ) {
-            let prefix: String = above.iter().map(|part| format!("/{part}")).collect::<String>() + "/";
+            let prefix: String = above.iter().map(|segment| format!("/{segment}")).collect::<String>() + "/";
             let found = label_hashes(&format!("{prefix}{below}"));
             prop_assert!(found.contains(&path(&prefix)), "{}", prefix);
             prop_assert!(found.len() <= LABELS_MAX);

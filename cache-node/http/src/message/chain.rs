@@ -11,7 +11,7 @@ use std::fmt;
 use http::{HeaderMap, HeaderName};
 
 use super::hop;
-use crate::hash::add_part;
+use crate::hash::add_field;
 
 const CDN_LOOP: HeaderName = HeaderName::from_static("cdn-loop");
 const CACHE_STATUS: HeaderName = HeaderName::from_static("cache-status");
@@ -47,10 +47,10 @@ impl ChainId {
     /// Whether a client's request has passed through this cluster before, on the same route.
     pub fn is_loop(self, route: ChainRoute<'_>, headers: &HeaderMap) -> bool {
         shoal_members(headers).any(|member| {
-            let mut parts = member.split(|byte| *byte == b';').map(<[u8]>::trim_ascii);
+            let mut fields = member.split(|byte| *byte == b';').map(<[u8]>::trim_ascii);
             let is_own_route = |found: &[u8]| found == self.format_route(route).as_bytes();
-            parts.next() == Some(self.to_string().as_bytes())
-                && parts.find(|part| part.starts_with(b"route=")).is_none_or(is_own_route)
+            fields.next() == Some(self.to_string().as_bytes())
+                && fields.find(|field| field.starts_with(b"route=")).is_none_or(is_own_route)
         })
     }
 
@@ -73,8 +73,8 @@ impl ChainId {
 
     fn format_route(self, (site, origin): ChainRoute<'_>) -> String {
         let mut hasher = blake3::Hasher::new();
-        for part in [&self.0.to_le_bytes()[..], site.as_bytes(), origin.as_bytes()] {
-            add_part(&mut hasher, part);
+        for field in [&self.0.to_le_bytes()[..], site.as_bytes(), origin.as_bytes()] {
+            add_field(&mut hasher, field);
         }
         format!("route={:08x}", short_hash(&hasher))
     }

@@ -48,11 +48,11 @@ pub(crate) fn accepts(request: &HeaderMap, content_encoding: &[u8]) -> bool {
 /// The weight of the coding `name` in thousandths; `None` if the request does not mention it.
 fn weight(request: &HeaderMap, name: &[u8]) -> Option<u16> {
     members(request, &ACCEPT_ENCODING).find_map(|member| {
-        let mut parts = member.split(|byte| *byte == b';');
-        let named = parts.next().map(canonical)?;
+        let mut parameters = member.split(|byte| *byte == b';');
+        let named = parameters.next().map(canonical)?;
         named
             .eq_ignore_ascii_case(name)
-            .then(|| parts.filter_map(parse_weight).min().unwrap_or(WEIGHT_MAX))
+            .then(|| parameters.filter_map(parse_weight).min().unwrap_or(WEIGHT_MAX))
     })
 }
 

@@ -215,7 +215,7 @@ mod tests {
 
     #[test]
     fn one_range_is_selected_exactly() {
-        for (range, length, part) in [
+        for (range, length, span) in [
             ("bytes=0-0", 10, RangeSelection::Bytes(0..1)),
             ("bytes=2-5", 10, RangeSelection::Bytes(2..6)),
             ("Bytes=2-5", 10, RangeSelection::Bytes(2..6)),
@@ -248,7 +248,7 @@ mod tests {
             ("seconds=0-1", 10, RangeSelection::Whole),
             ("", 10, RangeSelection::Whole),
         ] {
-            assert_eq!(select(Some(range.as_bytes()), Some(length)), part, "{range} of {length}");
+            assert_eq!(select(Some(range.as_bytes()), Some(length)), span, "{range} of {length}");
         }
         assert_eq!(select(None, Some(10)), RangeSelection::Whole);
         assert_eq!(select(Some(b"bytes=0-1"), None), RangeSelection::Whole, "length not known");
@@ -329,15 +329,15 @@ mod tests {
             length in 0u64..2000,
         ) {
             for range in [&bytes[..], text.as_bytes(), sets.as_bytes()] {
-                let parts = match select(Some(range), Some(length)) {
-                    RangeSelection::Bytes(part) => vec![part],
-                    RangeSelection::Several(parts) => parts,
+                let spans = match select(Some(range), Some(length)) {
+                    RangeSelection::Bytes(span) => vec![span],
+                    RangeSelection::Several(spans) => spans,
                     _ => vec![],
                 };
-                let sent: u64 = parts.iter().map(|part| part.end - part.start).sum();
-                proptest::prop_assert!(sent <= length && parts.len() <= RANGES_MAX);
-                for part in parts {
-                    proptest::prop_assert!(part.start < part.end && part.end <= length);
+                let sent: u64 = spans.iter().map(|span| span.end - span.start).sum();
+                proptest::prop_assert!(sent <= length && spans.len() <= RANGES_MAX);
+                for span in spans {
+                    proptest::prop_assert!(span.start < span.end && span.end <= length);
                 }
                 matches_request(Some(range), &(0..1), length);
             }

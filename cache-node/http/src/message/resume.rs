@@ -76,11 +76,11 @@ pub enum Continuation {
     Mismatch,
 }
 
-/// The headers that request the bytes `part` of an object. Empty if that is the whole object, or if
+/// The headers that request the bytes `span` of an object. Empty if that is the whole object, or if
 /// the object has no strong validator or no known length.
-pub fn headers(head: &ObjectHead, part: &Range<u64>) -> HeaderMap {
+pub fn headers(head: &ObjectHead, span: &Range<u64>) -> HeaderMap {
     let Some(tag) = strong_tag(head) else { return HeaderMap::new() };
-    let mut headers = range_header(head, part);
+    let mut headers = range_header(head, span);
     if !headers.is_empty() {
         headers.insert(IF_RANGE, tag);
     }
@@ -89,14 +89,14 @@ pub fn headers(head: &ObjectHead, part: &Range<u64>) -> HeaderMap {
 
 /// Like [`headers`], but without a validator, for content that is verified against the digest in
 /// its URL.
-pub fn range_header(head: &ObjectHead, part: &Range<u64>) -> HeaderMap {
+pub fn range_header(head: &ObjectHead, span: &Range<u64>) -> HeaderMap {
     let mut headers = HeaderMap::new();
     let Some(length) = head.length else { return headers };
-    if (part.start == 0 && part.end >= length) || part.is_empty() {
+    if (span.start == 0 && span.end >= length) || span.is_empty() {
         return headers;
     }
-    let last = if part.end >= length { String::new() } else { (part.end - 1).to_string() };
-    hop::set(&mut headers, RANGE, format!("bytes={}-{last}", part.start));
+    let last = if span.end >= length { String::new() } else { (span.end - 1).to_string() };
+    hop::set(&mut headers, RANGE, format!("bytes={}-{last}", span.start));
     // The request is a client's, and an origin might compress the rest of a plain body for it.
     if head.header("content-encoding").is_none() {
         headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
@@ -107,10 +107,10 @@ pub fn range_header(head: &ObjectHead, part: &Range<u64>) -> HeaderMap {
 /// The status, the headers and the body length of a response, if known.
 pub type ResponseHead<'a> = (StatusCode, &'a HeaderMap, Option<u64>);
 
-/// Checks whether the response to a request for `part` continues the object.
+/// Checks whether the response to a request for `span` continues the object.
 pub fn check_continuation(
     head: &ObjectHead,
-    part: &Range<u64>,
+    span: &Range<u64>,
     (status, headers, length): ResponseHead<'_>,
 ) -> Continuation {
     let same = |name: http::HeaderName| {
@@ -120,15 +120,16 @@ pub fn check_continuation(
     // RFC 9110 section 15.3.7: a partial response may omit its encoding and, after `If-Range`,
     // `Last-Modified`. A strong entity-tag identifies the bytes without them.
     let undated = strong_tag(head).is_some() && !headers.contains_key(LAST_MODIFIED);
-    let is_part = status == StatusCode::PARTIAL_CONTENT && !headers.contains_key(CONTENT_ENCODING);
+    let is_partial =
+        status == StatusCode::PARTIAL_CONTENT && !headers.contains_key(CONTENT_ENCODING);
     let same_version = same(ETAG) && (same(LAST_MODIFIED) || undated);
-    if !same_version || !(is_part || same(CONTENT_ENCODING)) {
+    if !same_version || !(is_partial || same(CONTENT_ENCODING)) {
         return Continuation::Mismatch;
     }
     match (status, head.length) {
         (StatusCode::PARTIAL_CONTENT, Some(whole)) => {
             let content_range = headers.get(CONTENT_RANGE).map(HeaderValue::as_bytes);
-            let rest = part.start..part.end.min(whole);
+            let rest = span.start..span.end.min(whole);
             let length_fits = range::body_fits(headers, length, &rest);
             if range::matches_request(content_range, &rest, whole) && length_fits {
                 Continuation::AtOffset

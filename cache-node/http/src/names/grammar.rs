@@ -129,8 +129,8 @@ impl ContentName {
 
 impl fmt::Display for ContentName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let after = |mark: char, part: &Option<String>| {
-            part.as_ref().map(|part| format!("{mark}{part}")).unwrap_or_default()
+        let after = |mark: char, component: &Option<String>| {
+            component.as_ref().map(|component| format!("{mark}{component}")).unwrap_or_default()
         };
         match self {
             Self::Url(url) => f.write_str(url),

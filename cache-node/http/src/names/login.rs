@@ -17,7 +17,7 @@ use crate::site::{Site, SiteConfig, host_of};
 use crate::upstream::{self, UpstreamKind, link_routes};
 
 /// Longest user, password or token, in bytes.
-const PART_BYTES_MAX: usize = 16 * 1024;
+const FIELD_BYTES_MAX: usize = 16 * 1024;
 
 /// A user with a password, an access key, or a token.
 #[derive(Clone, PartialEq, Eq)]
@@ -137,13 +137,13 @@ impl CallerLogin {
     }
 
     fn read(value: Value) -> Option<Self> {
-        let mut parts: BTreeMap<String, Option<String>> = serde_json::from_value(value).ok()?;
-        parts.retain(|_, part| part.is_some());
-        let is_valid = |part: &String| {
-            (1..=PART_BYTES_MAX).contains(&part.len()) && !part.contains(char::is_control)
+        let mut fields: BTreeMap<String, Option<String>> = serde_json::from_value(value).ok()?;
+        fields.retain(|_, field| field.is_some());
+        let is_valid = |field: &String| {
+            (1..=FIELD_BYTES_MAX).contains(&field.len()) && !field.contains(char::is_control)
         };
-        let are_valid = parts.values().flatten().all(is_valid);
-        let mut take = |key: &str| parts.remove(key).flatten();
+        let are_valid = fields.values().flatten().all(is_valid);
+        let mut take = |key: &str| fields.remove(key).flatten();
         let (user, secret) = match (take("user"), take("password"), take("token")) {
             (user @ Some(_), Some(password), None) => (user, password),
             (None, None, Some(token)) => (None, token),
@@ -152,7 +152,7 @@ impl CallerLogin {
         let session = take("session");
         let region = take("region");
         let login = Self { user, secret, session, region, recipient: None };
-        (are_valid && parts.is_empty()).then_some(login)
+        (are_valid && fields.is_empty()).then_some(login)
     }
 }
 

@@ -66,8 +66,8 @@ fn slips_of_generators_cost_no_page() {
         let text = format!("<urlset><url>{link}</url><url><loc>/a</loc></url></urlset>");
         assert_eq!(list_pages(text.as_bytes()), Ok(("/a".to_owned(), 1)), "{link}");
     }
-    let cut = "<urlset><url><loc>/a</loc></url></urlset><urlset><url><loc>/b</loc></url>";
-    assert!(list_pages(cut.as_bytes()).is_err());
+    let truncated = "<urlset><url><loc>/a</loc></url></urlset><urlset><url><loc>/b</loc></url>";
+    assert!(list_pages(truncated.as_bytes()).is_err());
 }
 
 #[test]

@@ -98,8 +98,8 @@ pub(super) fn read_tags(document: &str) -> impl Iterator<Item = XmlTag> {
                     open = open.saturating_sub(1);
                     return Some(XmlTag { name: tag.name().0.to_owned(), is_end: true, text });
                 }
-                Event::Text(part) => text.add_text(&part),
-                Event::CData(part) => text.add_text(&part),
+                Event::Text(piece) => text.add_text(&piece),
+                Event::CData(piece) => text.add_text(&piece),
                 Event::GeneralRef(reference) => text.add_reference(&reference),
                 Event::Start(_) | Event::Eof => return None,
                 _ => {}

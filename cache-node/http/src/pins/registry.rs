@@ -63,8 +63,8 @@ impl<'a> AttachmentTarget<'a> {
                 (prefixes.iter().find_map(|prefix| reference.strip_prefix(prefix))?, kind)
             }
             "manifests" => {
-                let parts = reference.strip_prefix("sha256-")?.split_at_checked(64);
-                parts.filter(|(_, suffix)| TAG_SUFFIXES.contains(suffix))?
+                let halves = reference.strip_prefix("sha256-")?.split_at_checked(64);
+                halves.filter(|(_, suffix)| TAG_SUFFIXES.contains(suffix))?
             }
             _ => return None,
         };

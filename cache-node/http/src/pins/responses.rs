@@ -16,7 +16,7 @@ use shoal_proto::{Header, Labels, ObjectHead, ObjectId, ObjectKey};
 
 use crate::caching::vary;
 use crate::config::access::OutagePolicy;
-use crate::hash::{add_part, to_key};
+use crate::hash::{add_field, to_key};
 use crate::message::resume::is_transient;
 use crate::rights::headers::is_stored;
 use crate::site::Site;
@@ -50,8 +50,8 @@ pub fn lookup_key(
     let origin = site.origin();
     let host = site.host_in_keys(authority);
     let sent = site.sent_target(target);
-    for part in [site.name(), &origin, &host, &target::normalize(&sent)] {
-        add_part(&mut hasher, part.as_bytes());
+    for field in [site.name(), &origin, &host, &target::normalize(&sent)] {
+        add_field(&mut hasher, field.as_bytes());
     }
     to_key(&hasher)
 }
@@ -76,10 +76,10 @@ pub fn response_key(
 ) -> ObjectKey {
     let mut hasher = blake3::Hasher::new_keyed(secret);
     hasher.update(b"shoal pin answer v1").update(lookup.as_bytes());
-    add_part(&mut hasher, version);
+    add_field(&mut hasher, version);
     for header in headers.iter().filter(|it| !VOLATILE_HEADERS.contains(&it.name.as_str())) {
-        add_part(&mut hasher, header.name.as_bytes());
-        add_part(&mut hasher, &header.value);
+        add_field(&mut hasher, header.name.as_bytes());
+        add_field(&mut hasher, &header.value);
     }
     to_key(&hasher)
 }

@@ -28,7 +28,7 @@ use crate::caching::directives::ResponseDirectives;
 use crate::caching::freshness::{ExchangeTimes, explicit_lifetime_ms, freshness};
 use crate::config::forwarded::ClientEndpoint;
 use crate::config::rules::{CachingRules, LifetimeMode};
-use crate::hash::add_part;
+use crate::hash::add_field;
 use crate::message::hop::{self, conditional, link_members};
 use crate::site::{OriginUrl, Site};
 use crate::upstream;
@@ -107,8 +107,8 @@ impl ContentSource {
         }
         let mut hasher = blake3::Hasher::new();
         let host = destination.other_host.as_ref().map(ToString::to_string).unwrap_or_default();
-        add_part(&mut hasher, host.as_bytes());
-        add_part(&mut hasher, site.identity.resource(&destination.target).as_bytes());
+        add_field(&mut hasher, host.as_bytes());
+        add_field(&mut hasher, site.identity.resource(&destination.target).as_bytes());
         Self::Redirected(RedirectTarget { place: hasher.finalize().into(), outage_limit_ms: None })
     }
 
@@ -358,7 +358,8 @@ pub fn page_links(destination: &RequestDestination, response: &HeaderMap) -> Vec
     let resolve = |link: &[u8]| {
         let (url, parameters) = str::from_utf8(link).ok()?.strip_prefix('<')?.split_once('>')?;
         let lower = parameters.to_ascii_lowercase();
-        let relations = lower.split(';').find_map(|part| part.trim().strip_prefix("rel="))?;
+        let relations =
+            lower.split(';').find_map(|parameter| parameter.trim().strip_prefix("rel="))?;
         let is_page = relations.split(['"', ' ']).any(|name| PAGE_RELATIONS.contains(&name));
         // The client would resolve a relative link against the URL that it requested.
         let url = match split_reference(url) {

@@ -22,7 +22,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method};
 
 use crate::config::credentials;
 use crate::config::forwarded::ClientEndpoint;
-use crate::hash::add_part;
+use crate::hash::add_field;
 use crate::message::digest::DIGEST_HEADERS;
 use crate::message::hop::{self, HeaderLookup};
 use crate::site::{OriginUrl, Site};
@@ -151,8 +151,8 @@ pub fn adapt_headers(site: &Site, front: ClientEndpoint<'_>, headers: &mut Heade
     }
     let Some(tag) = headers.get(ETAG) else { return };
     let mut hasher = blake3::Hasher::new();
-    for part in [front.scheme(), front.authority, &site.origin(), &site.links.version] {
-        add_part(&mut hasher, part.as_bytes());
+    for field in [front.scheme(), front.authority, &site.origin(), &site.links.version] {
+        add_field(&mut hasher, field.as_bytes());
     }
     let version = hasher.finalize().to_hex();
     let tag = tag.as_bytes();

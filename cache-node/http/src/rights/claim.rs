@@ -9,7 +9,7 @@ use http::{HeaderMap, Method};
 use shoal_proto::ObjectKey;
 
 use crate::config::known_names::is_analytics_cookie;
-use crate::hash::add_part;
+use crate::hash::add_field;
 use crate::site::Site;
 use crate::upstream::{RequestPolicy, spellings};
 
@@ -75,8 +75,8 @@ impl AccessClaim {
             }
             let upstream = [site.label(), &origin, &host].map(str::as_bytes);
             let who = identity.iter().flat_map(|(name, value)| [name.as_bytes(), value]);
-            for part in upstream.into_iter().chain(what.iter().copied()).chain(who) {
-                add_part(&mut hasher, part);
+            for field in upstream.into_iter().chain(what.iter().copied()).chain(who) {
+                add_field(&mut hasher, field);
             }
             *hasher.finalize().as_bytes()
         };

@@ -18,7 +18,7 @@ use super::Site;
 use super::stamp_extension::{StampExtension, is_extension};
 use crate::config::forwarded::ForwardedHeaders;
 use crate::config::options::SetCookie;
-use crate::hash::add_part;
+use crate::hash::add_field;
 use crate::message::hop::VARIANT_HEADER;
 
 /// How a stamp begins. The marks of variants are hexadecimal.
@@ -58,13 +58,13 @@ impl SiteStamp {
         let requester = describe_requester(site);
         let is_plain = requester.is_empty();
         let mut text = START.to_owned();
-        for parts in [
+        for fields in [
             requester,
             describe_exchange(site),
             describe_credentials(site),
             describe_lifetimes(site),
         ] {
-            let _ = write!(text, ".{}", &hash_parts(&parts).to_hex()[..DIGITS]);
+            let _ = write!(text, ".{}", &hash_fields(&fields).to_hex()[..DIGITS]);
         }
         if site.rules.set_cookie != SetCookie::Pass {
             text.push_str(SHARES_COOKIES);
@@ -75,7 +75,7 @@ impl SiteStamp {
         probes.extend(describe_forwarding(site));
         let set_cookie = Some(site.rules.set_cookie).filter(|it| *it != SetCookie::Pass);
         probes.extend(list("flag", set_cookie.map(|_| "shares cookies")));
-        let probes = (!probes.is_empty()).then(|| hash_parts(&probes).into());
+        let probes = (!probes.is_empty()).then(|| hash_fields(&probes).into());
         Self { text: text.into(), extension: StampExtension::new(site), is_plain, probes }
     }
 
@@ -143,17 +143,17 @@ pub(super) fn find_stamp(headers: &[Header]) -> Option<&Bytes> {
     last.value.starts_with(START.as_bytes()).then_some(&last.value)
 }
 
-pub(super) fn hash_parts(parts: &[String]) -> blake3::Hash {
+pub(super) fn hash_fields(fields: &[String]) -> blake3::Hash {
     let mut hasher = Hasher::new();
-    parts.iter().for_each(|part| add_part(&mut hasher, part.as_bytes()));
+    fields.iter().for_each(|field| add_field(&mut hasher, field.as_bytes()));
     hasher.finalize()
 }
 
-/// One part for each name.
+/// One field for each name.
 pub(super) fn list<'a>(setting: &'a str, names: impl IntoIterator<Item = &'a str>) -> Vec<String> {
-    let mut parts: Vec<_> = names.into_iter().map(|name| format!("{setting} {name}")).collect();
-    parts.sort_unstable();
-    parts
+    let mut fields: Vec<_> = names.into_iter().map(|name| format!("{setting} {name}")).collect();
+    fields.sort_unstable();
+    fields
 }
 
 fn describe_requester(site: &Site) -> Vec<String> {
@@ -172,9 +172,9 @@ fn describe_requester(site: &Site) -> Vec<String> {
 
 fn describe_request_edits(site: &Site) -> Vec<String> {
     let edits = &site.request_headers;
-    let mut parts = list("request_headers.remove", edits.remove.iter().map(HeaderName::as_str));
-    parts.extend(describe_set_headers(site));
-    parts
+    let mut fields = list("request_headers.remove", edits.remove.iter().map(HeaderName::as_str));
+    fields.extend(describe_set_headers(site));
+    fields
 }
 
 fn describe_set_headers(site: &Site) -> Vec<String> {
@@ -183,10 +183,10 @@ fn describe_set_headers(site: &Site) -> Vec<String> {
 }
 
 fn describe_exchange(site: &Site) -> Vec<String> {
-    let mut parts = describe_request_edits(site);
-    parts.extend(site.ttl.min_s.map(|seconds| format!("min_s {seconds}")));
-    parts.extend(list("pages.index", site.pages.index.as_deref()));
-    parts.extend(list("pages.fallback", site.pages.fallback.as_deref()));
+    let mut fields = describe_request_edits(site);
+    fields.extend(site.ttl.min_s.map(|seconds| format!("min_s {seconds}")));
+    fields.extend(list("pages.index", site.pages.index.as_deref()));
+    fields.extend(list("pages.fallback", site.pages.fallback.as_deref()));
     let forwarded = &site.config.forwarded;
     let flags = [
         ("x-forwarded", forwarded.send == ForwardedHeaders::XForwarded),
@@ -196,8 +196,8 @@ fn describe_exchange(site: &Site) -> Vec<String> {
         ("strip", site.rules.set_cookie == SetCookie::Strip),
         ("store", site.rules.set_cookie == SetCookie::Store),
     ];
-    parts.extend(list("flag", flags.into_iter().filter(|flag| flag.1).map(|flag| flag.0)));
-    parts
+    fields.extend(list("flag", flags.into_iter().filter(|flag| flag.1).map(|flag| flag.0)));
+    fields
 }
 
 /// An origin that sees clients' addresses may allow the node's own requests, and refuse theirs.
@@ -223,8 +223,8 @@ fn describe_credentials(site: &Site) -> Vec<String> {
 
 /// A difference in this group only makes nodes compute the lifetime again, so its form may change.
 fn describe_lifetimes(site: &Site) -> Vec<String> {
-    let mut parts =
+    let mut fields =
         vec![format!("{:?} {:?} {:?}", site.ttl, site.rules.targeted, site.rules.unclear_age)];
-    parts.extend(site.files.is_enabled().then(|| format!("{:?}", site.files)));
-    parts
+    fields.extend(site.files.is_enabled().then(|| format!("{:?}", site.files)));
+    fields
 }

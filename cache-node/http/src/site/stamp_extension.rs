@@ -15,7 +15,7 @@ use http::HeaderName;
 use serde::{Deserialize, Serialize};
 use shoal_proto::Header;
 
-use super::stamp::{DIGITS, find_stamp, hash_parts, list};
+use super::stamp::{DIGITS, find_stamp, hash_fields, list};
 use super::{HostHeader, MatchedRule, OriginUrl, Site, SiteConfig, Sites};
 use crate::message::hop::VARIANT_HEADER;
 use crate::rewrite::follow;
@@ -24,7 +24,7 @@ use crate::rewrite::follow;
 const START: &str = "with.";
 /// How the line ends if the response was fetched for a request that identified nobody.
 const ANONYMOUS: &str = ".a";
-/// The position of the hash of the exclusions among the parts of the line.
+/// The position of the hash of the exclusions among the fields of the line.
 const EXCLUSIONS_AT: usize = 4;
 
 /// The groups of settings that have changed since a response was stored.
@@ -68,7 +68,7 @@ pub(crate) struct StampExtension {
 
 impl StampExtension {
     pub(super) fn new(site: &Site) -> Self {
-        let hash = |parts: Vec<String>| hash_parts(&parts).to_hex()[..DIGITS].to_owned();
+        let hash = |fields: Vec<String>| hash_fields(&fields).to_hex()[..DIGITS].to_owned();
         let sources: Vec<_> = site.origins().map(|it| hash(describe_source(site, it))).collect();
         let hashes = [
             hash(describe_source(site, &site.first)),
@@ -90,19 +90,19 @@ impl StampExtension {
     }
 
     fn compare(&self, stored: &[u8]) -> StampChanges {
-        fn find_part(text: &[u8], at: usize) -> Option<&[u8]> {
+        fn find_field(text: &[u8], at: usize) -> Option<&[u8]> {
             text.split(|byte| *byte == b'.').nth(at)
         }
         if stored.starts_with(self.text_without_mark()) {
             return StampChanges::default();
         }
-        let differs = |at| find_part(stored, at) != find_part(&self.text, at);
+        let differs = |at| find_field(stored, at) != find_field(&self.text, at);
         StampChanges {
-            source: !self.sources.iter().any(|it| find_part(stored, 1) == Some(it.as_bytes())),
+            source: !self.sources.iter().any(|it| find_field(stored, 1) == Some(it.as_bytes())),
             handling: differs(2),
             tags: differs(3),
             exclusions: differs(EXCLUSIONS_AT),
-            passed_tags: differs(5) && find_part(stored, 5) == Some(b"0"),
+            passed_tags: differs(5) && find_field(stored, 5) == Some(b"0"),
         }
     }
 }
@@ -132,11 +132,11 @@ impl FirstSettings {
     pub fn new(sites: &Sites) -> Self {
         let describe = |site: &Site| {
             let text = String::from_utf8_lossy(site.stamp.extension.text_without_mark());
-            let mut parts: Vec<_> = text.split('.').collect();
+            let mut fields: Vec<_> = text.split('.').collect();
             if site.earlier_changes.exclusions {
-                parts[EXCLUSIONS_AT] = "unknown";
+                fields[EXCLUSIONS_AT] = "unknown";
             }
-            (name_paths(&site.rule).to_owned(), parts.join("."))
+            (name_paths(&site.rule).to_owned(), fields.join("."))
         };
         let describe_all = |site: &Site| {
             site.paths.iter().map(|rule| &*rule.site).chain([site]).map(describe).collect()

@@ -238,7 +238,8 @@ pub(super) fn is_token_request(target: &str) -> bool {
 
 fn is_about_xet(link: &[u8]) -> bool {
     let link = String::from_utf8_lossy(link).to_ascii_lowercase();
-    let relation = link.split(';').skip(1).find_map(|part| part.trim().strip_prefix("rel="));
+    let relation =
+        link.split(';').skip(1).find_map(|parameter| parameter.trim().strip_prefix("rel="));
     relation.is_some_and(|relation| relation.trim_matches('"').starts_with("xet-"))
 }
 

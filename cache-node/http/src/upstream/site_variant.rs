@@ -40,13 +40,13 @@ impl Site {
             routing.is_route() && (readings.may_go_up() || routing.covers(&readings))
         });
         let pattern = literal.map(|at| &self.paths[at].paths);
-        let is_cut_name = pattern.is_some_and(|it| readings.is_cut_name(it));
+        let is_truncated_name = pattern.is_some_and(|it| readings.is_truncated_name(it));
         // A name that may lose its suffix still belongs to the rule of its folder.
         let has_script = pattern.is_some_and(|it| readings.find_script_outside(it).is_some());
         let folder = rivals[0].filter(|at| {
-            is_cut_name && !has_script && readings.stays_in_folder(&self.paths[*at].paths)
+            is_truncated_name && !has_script && readings.stays_in_folder(&self.paths[*at].paths)
         });
-        let has_one_rival = is_cut_name && rivals.iter().all(|it| *it == folder);
+        let has_one_rival = is_truncated_name && rivals.iter().all(|it| *it == folder);
         let chosen = variant(route.or(if has_one_rival { folder } else { None }));
         let is_ordinary = has_one_rival || (!has_script && self.is_near_match(&readings, literal));
         let rules: Vec<_> = rivals.into_iter().chain([literal]).collect();

@@ -1,7 +1,7 @@
 //! PURE. Lists the *readings* of a client's path: the ways in which an origin may interpret it.
 //!
 //! A path goes to the origin as the client spelled it. Servers, and the proxies in front of them,
-//! decode it, merge its slashes, resolve its dots and cut it, in any order. A rule that grants access
+//! decode it, merge its slashes, resolve its dots and truncate it, in any order. A rule that grants access
 //! must match [all](PathReadings::all) results, and a rule that restricts access applies if it matches
 //! any result.
 //!
@@ -31,7 +31,7 @@ const TRANSFORMATIONS: [Transformation; 10] = [
     fold_to_ascii,
     replace_backslashes,
     remove_controls,
-    cut_at_delimiter,
+    truncate_at_delimiter,
     remove_segment_parameters,
     trim_segments,
     merge_slashes,
@@ -100,16 +100,18 @@ impl<'a> PathReadings<'a> {
         !self.may_go_up() && folder.is_some_and(|folder| self.literal.starts_with(folder))
     }
 
-    /// Whether a path leaves the pattern only where an origin cuts its last name, as at the `#` of
+    /// Whether a path leaves the pattern only where an origin truncates its last name, as at the `#` of
     /// `/Photo%231.jpg`. No reading then leads to another file that the pattern covers.
-    pub(crate) fn is_cut_name(&self, pattern: &PathPattern) -> bool {
-        let is_plain_cut = |path: &[u8]| {
+    pub(crate) fn is_truncated_name(&self, pattern: &PathPattern) -> bool {
+        let is_plain_truncation = |path: &[u8]| {
             let has_folder_parameter =
                 split_segments(path).rev().skip(1).any(|it| it.contains(&b';'));
             !has_folder_parameter
                 && !find_script(path).is_some_and(|script| pattern.matches_loosely(script))
         };
-        pattern.find_start().is_none() && !self.may_go_up() && self.list_all().all(is_plain_cut)
+        pattern.find_start().is_none()
+            && !self.may_go_up()
+            && self.list_all().all(is_plain_truncation)
     }
 
     /// Whether a reading that no server changes further matches the pattern, as `/a.css` does for
@@ -288,8 +290,8 @@ fn remove_controls(path: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// A server that parses a decoded path again ends it at a delimiter. One delimiter at a time is
-/// enough, since the result is cut again.
-fn cut_at_delimiter(path: &[u8]) -> Option<Vec<u8>> {
+/// enough, since the result is truncated again.
+fn truncate_at_delimiter(path: &[u8]) -> Option<Vec<u8>> {
     let is_end = |byte: &u8| matches!(byte, b';' | b'?' | b'#') || byte.is_ascii_control();
     path.iter().rposition(is_end).map(|end| path[..end].to_vec())
 }

@@ -59,7 +59,7 @@ fn no_spelling_of_a_parent_folder_stays_inside() {
 }
 
 #[test]
-fn a_suffix_must_survive_every_cut() {
+fn a_suffix_must_survive_every_truncation() {
     let images = [PathPattern::Glob("*.jpg".to_owned())];
     assert!(PathReadings::new("/a%20b.jpg").all(&images));
     for target in ["/me;.jpg", "/me%3F.jpg", "/me%23.jpg", "/me%00.jpg", "/me%0A.jpg"] {

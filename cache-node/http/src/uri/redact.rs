@@ -76,11 +76,11 @@ pub fn redact_quoted(value: &str, extra_names: &[String]) -> String {
     if !value.contains('"') {
         return value.to_owned();
     }
-    let parts = value.split('"').enumerate().map(|(index, part)| match index % 2 {
-        0 => part.to_owned(),
-        _ => redact_target(part, extra_names),
+    let pieces = value.split('"').enumerate().map(|(index, piece)| match index % 2 {
+        0 => piece.to_owned(),
+        _ => redact_target(piece, extra_names),
     });
-    parts.collect::<Vec<_>>().join("\"")
+    pieces.collect::<Vec<_>>().join("\"")
 }
 
 /// The built-in names of secret parameters, plus a site's extra names.
@@ -124,9 +124,9 @@ impl SecretNames<'_> {
         let Some(name) = decode(name) else { return true };
         let lower = name.to_ascii_lowercase();
         let letters: String = lower.chars().filter(char::is_ascii_alphabetic).collect();
-        let [parts, words, prefixes] = &*SECRET_LISTS;
+        let [pieces, words, prefixes] = &*SECRET_LISTS;
         let is_word = |word: &str| words.contains(&word);
-        parts.iter().any(|part| letters.contains(part))
+        pieces.iter().any(|piece| letters.contains(piece))
             || prefixes.iter().any(|prefix| lower.starts_with(prefix))
             || is_word(&letters)
             || separate_words(&name).split(' ').any(is_word)

@@ -142,7 +142,7 @@ fn may_ask_origin(request: &Attempt) -> bool {
     request.fallback.is_none() && !request.client.only_if_cached && !request.is_from_node
 }
 
-/// Whether the origin must answer a range that cannot be cut from the object. If the object is the
+/// Whether the origin must answer a range that cannot be sliced from the object. If the object is the
 /// origin's response to this very request, the origin has ignored the range already.
 pub(crate) fn leaves_range_to_origin(found: &FoundObject, request: &Attempt) -> bool {
     request.range.is_some()

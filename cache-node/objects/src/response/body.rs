@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pieces_are_cut_to_the_range() {
+    fn pieces_are_trimmed_to_the_range() {
         let data = Bytes::from_static(b"0123456789");
         assert_eq!(slice_to_range(&data, 100, &(0..1000)), "0123456789");
         assert_eq!(slice_to_range(&data, 100, &(103..106)), "345");

@@ -106,7 +106,7 @@ impl FetchedObject {
     }
 
     /// The body, or the bytes of `range` (half open, within the length). A stream that ends early
-    /// always ends in an error: the client's connection is then cut.
+    /// always ends in an error: the client's connection is then aborted.
     pub fn body(&self, range: Option<Range<u64>>) -> BodyStream {
         self.body.stream(range, self.splices.clone())
     }

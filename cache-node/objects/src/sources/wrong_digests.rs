@@ -196,7 +196,7 @@ pub fn list_unverified_digests(request: &Want, fetched: &Fetched) -> Vec<Sha256>
     }
 }
 
-/// Returns a response once ranges can be cut from it safely.
+/// Returns a response once ranges can be sliced from it safely.
 ///
 /// # Errors
 /// When its content passes through, or ends without having been verified.

@@ -7,7 +7,7 @@
 //! | file | purpose |
 //! |---|---|
 //! | `mod` | [`ServedNames`]: derives the name of a request |
-//! | `table` | PURE: the bounded records of one site |
+//! | `table` | PURE: the bounded served names of one site |
 //!
 //! Decided: `shoal ls` queries all nodes, so that the index stays anonymous and a request costs no
 //! write. A restart forgets the names, and a site that records them takes no fast path.
@@ -31,14 +31,14 @@ pub use table::SavedBytes;
 pub use table::VERSIONS_MAX;
 use table::{NameEvent, NameTable, UseKind};
 
-/// Longest name, in bytes; longer ones are cut.
+/// Longest name, in bytes; longer ones are truncated.
 const NAME_BYTES_MAX: usize = 512;
-/// Longest tag or revision, in bytes; longer ones are cut.
+/// Longest tag or revision, in bytes; longer ones are truncated.
 const VERSION_BYTES_MAX: usize = 64;
 /// Longest validators that are kept for finding an object's parts, in bytes.
 const VALIDATORS_BYTES_MAX: usize = 128;
 /// The suffix of a truncated text.
-const CUT_MARK: &str = "...";
+const ELLIPSIS: &str = "...";
 
 /// The site, authority and target of a routed request.
 pub type RoutedUrl<'a> = (&'a Site, &'a str, &'a str);
@@ -131,11 +131,11 @@ fn format_url((site, authority, target): RoutedUrl<'_>) -> String {
     }
 }
 
-/// Cuts a text to `bytes_max`, and encodes all bytes that a terminal could interpret.
+/// Shortens a text to `bytes_max`, and encodes all bytes that a terminal could interpret.
 fn make_printable(text: &str, bytes_max: usize) -> String {
     let encoded = utf8_percent_encode(text, CONTROLS).to_string();
-    match encoded.get(..bytes_max - CUT_MARK.len()) {
-        Some(start) if encoded.len() > bytes_max => format!("{start}{CUT_MARK}"),
+    match encoded.get(..bytes_max - ELLIPSIS.len()) {
+        Some(start) if encoded.len() > bytes_max => format!("{start}{ELLIPSIS}"),
         _ => encoded,
     }
 }
@@ -161,7 +161,7 @@ mod tests {
         Sites::new(vec![toml::from_str(&text).unwrap()]).unwrap()
     }
 
-    fn record(records: &ServedNames, sites: &Sites, target: &str) -> Vec<String> {
+    fn record(served: &ServedNames, sites: &Sites, target: &str) -> Vec<String> {
         let head = ObjectHead {
             key: ObjectKey::new([1; 32]),
             site: "a".into(),
@@ -173,23 +173,23 @@ mod tests {
             fence_position: 0,
             labels: Labels::default(),
         };
-        records.record_prefetch((&sites.get("a").unwrap(), "A.test", target), &head);
-        records.list_names("a", "").into_iter().map(|used| used.name).collect()
+        served.record_prefetch((&sites.get("a").unwrap(), "A.test", target), &head);
+        served.list_names("a", "").into_iter().map(|used| used.name).collect()
     }
 
     #[test]
     fn names_are_kept_only_while_the_site_records_them() {
-        let records = ServedNames::default();
+        let served = ServedNames::default();
         let on = read_sites("record_names = true");
         let off = read_sites("");
-        assert!(record(&records, &off, "/a").is_empty());
-        assert_eq!(record(&records, &on, "/a"), ["/a"]);
-        records.retain_sites(&on);
-        assert_eq!(records.list_names("a", "").len(), 1);
-        records.retain_sites(&off);
-        assert_eq!(records.list_names("a", ""), []);
+        assert!(record(&served, &off, "/a").is_empty());
+        assert_eq!(record(&served, &on, "/a"), ["/a"]);
+        served.retain_sites(&on);
+        assert_eq!(served.list_names("a", "").len(), 1);
+        served.retain_sites(&off);
+        assert_eq!(served.list_names("a", ""), []);
         let registry = read_sites("record_names = true\ndigests = true\naccess = \"origin\"");
-        assert!(record(&records, &registry, "/v2/").is_empty(), "a ping is not content");
+        assert!(record(&served, &registry, "/v2/").is_empty(), "a ping is not content");
     }
 
     #[test]
@@ -203,6 +203,6 @@ mod tests {
         assert_eq!(name("", "/\u{9b}2J"), "/%C2%9B2J");
         assert_eq!(name("host_header = \"client\"", "/a"), "a.test/a");
         let long = name("", &"/a".repeat(NAME_BYTES_MAX));
-        assert_eq!((long.len(), long.ends_with(CUT_MARK)), (NAME_BYTES_MAX, true));
+        assert_eq!((long.len(), long.ends_with(ELLIPSIS)), (NAME_BYTES_MAX, true));
     }
 }

@@ -103,7 +103,7 @@ impl ServedName {
 /// The names of one site.
 #[derive(Debug, Default)]
 pub(super) struct NameTable {
-    records: HashMap<String, ServedName>,
+    names: HashMap<String, ServedName>,
     /// The number of objects of all entries.
     objects: usize,
 }
@@ -111,67 +111,67 @@ pub(super) struct NameTable {
 impl NameTable {
     /// Records a use, and returns the name's counter of saved bytes.
     pub(super) fn record(&mut self, event: NameEvent) -> SavedBytes {
-        if self.records.len() >= NAMES_MAX || self.objects >= OBJECTS_MAX {
+        if self.names.len() >= NAMES_MAX || self.objects >= OBJECTS_MAX {
             self.keep_most_used();
         }
-        let record = self.records.entry(event.name).or_default();
-        record.score += 1 + event.length / SCORE_BYTES;
-        record.requests += u64::from(event.kind != UseKind::Prefetch);
-        record.hits += u64::from(event.kind == UseKind::Hit);
+        let served = self.names.entry(event.name).or_default();
+        served.score += 1 + event.length / SCORE_BYTES;
+        served.requests += u64::from(event.kind != UseKind::Prefetch);
+        served.hits += u64::from(event.kind == UseKind::Hit);
         if let Some(version) = event.version {
-            record.add_version(version);
+            served.add_version(version);
         }
         if let Some((key, parts)) = event.object {
-            let before = record.order.len();
-            record.add_object(key, parts);
-            self.objects += record.order.len() - before;
+            let before = served.order.len();
+            served.add_object(key, parts);
+            self.objects += served.order.len() - before;
         }
-        record.saved.clone()
+        served.saved.clone()
     }
 
     /// Records that a pin keeps an object of `name` under the key `snapshot`.
     pub(super) fn record_snapshot(&mut self, name: &str, key: ObjectKey, snapshot: ObjectKey) {
-        if let Some(object) = self.records.get_mut(name).and_then(|it| it.objects.get_mut(&key)) {
+        if let Some(object) = self.names.get_mut(name).and_then(|it| it.objects.get_mut(&key)) {
             object.snapshot = Some(snapshot);
         }
     }
 
     fn keep_most_used(&mut self) {
-        let mut ranked: Vec<_> = self.records.drain().collect();
-        ranked.sort_unstable_by_key(|(_, record)| Reverse(record.score));
+        let mut ranked: Vec<_> = self.names.drain().collect();
+        ranked.sort_unstable_by_key(|(_, served)| Reverse(served.score));
         self.objects = 0;
-        for (name, mut record) in ranked {
-            let objects = self.objects + record.order.len();
-            if self.records.len() < NAMES_MAX / 2 && objects <= OBJECTS_MAX / 2 {
-                record.score /= 2;
+        for (name, mut served) in ranked {
+            let objects = self.objects + served.order.len();
+            if self.names.len() < NAMES_MAX / 2 && objects <= OBJECTS_MAX / 2 {
+                served.score /= 2;
                 self.objects = objects;
-                self.records.insert(name, record);
+                self.names.insert(name, served);
             }
         }
     }
 
     /// Usage statistics for all names that contain `text`.
     pub(super) fn list_names(&self, text: &str) -> Vec<v1::NameUse> {
-        let matching = self.records.iter().filter(|(name, _)| name.contains(text));
-        let uses = matching.map(|(name, record)| v1::NameUse {
+        let matching = self.names.iter().filter(|(name, _)| name.contains(text));
+        let uses = matching.map(|(name, served)| v1::NameUse {
             name: name.clone(),
-            requests: record.requests,
-            hits: record.hits,
-            saved_bytes: record.saved.0.load(Ordering::Relaxed),
-            versions: record.versions.iter().cloned().collect(),
+            requests: served.requests,
+            hits: served.hits,
+            saved_bytes: served.saved.0.load(Ordering::Relaxed),
+            versions: served.versions.iter().cloned().collect(),
         });
         uses.collect()
     }
 
     /// The objects of a name, if it is recorded.
     pub(super) fn list_objects(&self, name: &str) -> Option<v1::NameObjects> {
-        let record = self.records.get(name)?;
-        let objects = record.objects.iter().map(|(key, object)| v1::ListedObject {
+        let served = self.names.get(name)?;
+        let objects = served.objects.iter().map(|(key, object)| v1::ListedObject {
             key: key.to_wire(),
             parts: object.parts.as_deref().cloned(),
             snapshot: object.snapshot.map(|snapshot| snapshot.to_wire()).unwrap_or_default(),
         });
-        let incomplete = record.has_dropped_objects;
+        let incomplete = served.has_dropped_objects;
         Some(v1::NameObjects { name: name.to_owned(), objects: objects.collect(), incomplete })
     }
 }
@@ -213,7 +213,7 @@ mod tests {
             if number % 100 == 0 {
                 table.record(event("popular", 0, UseKind::Hit));
             }
-            assert!(table.records.len() <= NAMES_MAX);
+            assert!(table.names.len() <= NAMES_MAX);
         }
         assert_eq!(table.list_names("popular")[0].hits, 400);
         assert_eq!(table.list_names("former"), []);
@@ -229,7 +229,7 @@ mod tests {
         assert_eq!((large.objects.len(), large.incomplete), (NAME_OBJECTS_MAX, true));
         for number in 0..3 * OBJECTS_MAX {
             table.record(event(&(number % 50).to_string(), number, UseKind::Miss));
-            let recorded = table.records.values().map(|record| record.objects.len());
+            let recorded = table.names.values().map(|served| served.objects.len());
             assert_eq!(recorded.sum::<usize>(), table.objects);
             assert!(table.objects <= OBJECTS_MAX);
         }

@@ -97,10 +97,10 @@ async fn send(edge: &Edge, request: &ClientRequest, mut body: Option<RequestBody
     }
     let may_repeat = sent.body.is_none() && request.policy.conditions == AllowedConditions::Free;
     let response = edge.read_path.origin.fetch(&request.site, sent, false).await?;
-    if !may_repeat || !is_ambiguous_part(&request.site, &request.headers, &response) {
+    if !may_repeat || !is_ambiguous_range(&request.site, &request.headers, &response) {
         return Ok(response);
     }
-    // The part holds a permit of the budget.
+    // The partial response holds a permit of the budget.
     drop(response);
     let mut whole = request.for_origin(None);
     for name in [RANGE, IF_RANGE] {
@@ -110,7 +110,7 @@ async fn send(edge: &Edge, request: &ClientRequest, mut body: Option<RequestBody
 }
 
 /// Whether the origin has sent a range of a body that the client may have begun to read compressed.
-pub(crate) fn is_ambiguous_part(
+pub(crate) fn is_ambiguous_range(
     site: &Site,
     conditions: &HeaderMap,
     response: &OriginResponse,

@@ -20,7 +20,7 @@ use shoal_objects::{Fetched, Lookup, MissCharge, MissGate};
 use super::admission::{Refusal, is_edge_purge};
 use super::settled::RequestView;
 
-/// Number of separately locked parts of the table.
+/// Number of separately locked shards of the table.
 const SHARDS: usize = 16;
 /// Most buckets per shard and generation.
 const BUCKETS_MAX: usize = 8_192;

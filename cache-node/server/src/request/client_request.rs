@@ -16,7 +16,7 @@ use crate::handlers::write::find_settings;
 use crate::transport::connection::ClientConnection;
 use crate::transport::upload::ClientUpload;
 
-/// A client's request. It dereferences to the parts of its final form.
+/// A client's request. It dereferences to the fields of its final form.
 pub(crate) struct ClientRequest {
     settled: SettledRequest<'static>,
     pub(crate) policy: Arc<RequestPolicy>,

@@ -65,10 +65,10 @@ impl<'a> ArrivedRequest<'a> {
     }
 }
 
-/// A request in its final form. Its parts are read-only.
+/// A request in its final form. Its fields are read-only.
 pub(crate) struct SettledRequest<'a>(RequestView<'a>);
 
-/// The parts of a [`SettledRequest`].
+/// The fields of a [`SettledRequest`].
 #[derive(Debug)]
 pub(crate) struct RequestView<'a> {
     /// The site's settings for the target.
@@ -103,7 +103,7 @@ pub(crate) struct SignedForm<'a> {
 
 /// The cache lookup for a request.
 pub(crate) struct CacheRequest<'a> {
-    /// The target without the parts that the site's cache keys ignore.
+    /// The target without the parameters that the site's cache keys ignore.
     pub(crate) target: Cow<'a, str>,
     pub(crate) key: ObjectKey,
     pub(crate) client: RequestDirectives,
@@ -138,7 +138,7 @@ impl<'a> SettledRequest<'a> {
         }
         let routed = RoutedRequest { site: &site, method, target: &target, has_body, is_own_host };
         let find_sender = || site.forwarded.find_sender(sent, observed.address);
-        let parts = RequestView {
+        let view = RequestView {
             uses_cache: routed.settle_headers(&mut headers),
             method: method.clone(),
             authority: normalize_authority(front.authority, front.secure),
@@ -150,7 +150,7 @@ impl<'a> SettledRequest<'a> {
             headers,
             site,
         };
-        Ok((Self(parts), signed))
+        Ok((Self(view), signed))
     }
 
     /// Converts the request into an owned value that can outlive hyper's request.

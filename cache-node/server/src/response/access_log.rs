@@ -164,7 +164,7 @@ impl AccessEntry {
         // "Sun, 06 Nov 1994 08:49:37 GMT" as "06/Nov/1994:08:49:37 +0000".
         let date = date::format(self.at_ms);
         let [day, month, year, time] =
-            [5..7, 8..11, 12..16, 17..25].map(|part| date.get(part).unwrap_or_default());
+            [5..7, 8..11, 12..16, 17..25].map(|span| date.get(span).unwrap_or_default());
         let method = self.method.as_str();
         let target = escape(&self.target);
         let version = self.version;

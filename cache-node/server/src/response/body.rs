@@ -225,9 +225,9 @@ mod tests {
 
     use super::*;
 
-    fn body(parts: &'static [&'static str], length: Option<u64>) -> ClientBody {
-        let parts = stream::iter(parts).map(|part| Ok(Bytes::from_static(part.as_bytes())));
-        ClientBody::stream(Box::pin(parts), length)
+    fn body(pieces: &'static [&'static str], length: Option<u64>) -> ClientBody {
+        let pieces = stream::iter(pieces).map(|piece| Ok(Bytes::from_static(piece.as_bytes())));
+        ClientBody::stream(Box::pin(pieces), length)
     }
 
     fn outcome(body: ClientBody) -> Result<Bytes, BodyError> {

@@ -14,7 +14,7 @@ use http::uri::Scheme;
 use http::{HeaderMap, Method, StatusCode, Uri};
 use shoal_base::clock;
 use shoal_base::metrics::ResponseSource;
-use shoal_http::caching::costly_names::list_page_parts;
+use shoal_http::caching::costly_names::list_page_segments;
 use shoal_http::config::forwarded::find_stated_scheme;
 use shoal_http::diagnosis::causes::{self, SiteCause, SiteProblem};
 use shoal_http::diagnosis::redirects::{BareUrl, RedirectFacts, SelfRedirect};
@@ -79,7 +79,7 @@ pub(crate) fn confirm_miss(
     names: &[String],
 ) -> Option<&'static SiteCause> {
     if cause.affects_cold_caches() {
-        let page = (&request.authority, list_page_parts(&request.target));
+        let page = (&request.authority, list_page_segments(&request.target));
         if !edge.recent_events.find_and_add(&page, &page) {
             return None;
         }

@@ -367,49 +367,49 @@ pub(crate) fn object(
     }
     let mut headers = hop::from_stored(&head.headers);
     add_cache_headers(&mut headers, &head, tier, lookup, now_ms);
-    let (body, count) = match (requested_part(site, method, request_headers, &object), head.length)
-    {
-        (RangeSelection::Bytes(wanted), length) => {
-            let total = length.map_or("*".to_owned(), |length| length.to_string());
-            insert(&mut headers, CONTENT_RANGE, &range::content_range(&wanted, total));
-            let count =
-                (length.is_some() || !range::is_live(&wanted)).then(|| wanted.end - wanted.start);
-            (object.body(Some(wanted)), count)
-        }
-        (RangeSelection::Several(ranges), Some(length)) => {
-            let part_type = headers.get(CONTENT_TYPE).cloned();
-            let parts = multipart::body(object, ranges, length, part_type.as_ref());
-            let Some((content_type, count, body)) = parts else {
-                return Reply::refused(StatusCode::SERVICE_UNAVAILABLE, "no randomness");
-            };
-            insert(&mut headers, CONTENT_TYPE, &content_type);
-            (body, Some(count))
-        }
-        (RangeSelection::Unsatisfiable, Some(length)) => {
-            let mut reply = without_body(StatusCode::RANGE_NOT_SATISFIABLE);
-            insert(reply.response.headers_mut(), CONTENT_RANGE, &range::unsatisfied(length));
-            return reply;
-        }
-        (_, length) => {
-            let status = object_status(&head);
-            set_content_length(&mut headers, status, length);
-            let body = if is_bodyless(method, status) {
-                ClientBody::empty()
-            } else {
-                ClientBody::stream(object.body(None), length)
-            };
-            return Reply::new(status, headers, body, tier);
-        }
-    };
+    let (body, count) =
+        match (requested_ranges(site, method, request_headers, &object), head.length) {
+            (RangeSelection::Bytes(wanted), length) => {
+                let total = length.map_or("*".to_owned(), |length| length.to_string());
+                insert(&mut headers, CONTENT_RANGE, &range::content_range(&wanted, total));
+                let count = (length.is_some() || !range::is_live(&wanted))
+                    .then(|| wanted.end - wanted.start);
+                (object.body(Some(wanted)), count)
+            }
+            (RangeSelection::Several(ranges), Some(length)) => {
+                let part_type = headers.get(CONTENT_TYPE).cloned();
+                let multipart_body = multipart::body(object, ranges, length, part_type.as_ref());
+                let Some((content_type, count, body)) = multipart_body else {
+                    return Reply::refused(StatusCode::SERVICE_UNAVAILABLE, "no randomness");
+                };
+                insert(&mut headers, CONTENT_TYPE, &content_type);
+                (body, Some(count))
+            }
+            (RangeSelection::Unsatisfiable, Some(length)) => {
+                let mut reply = without_body(StatusCode::RANGE_NOT_SATISFIABLE);
+                insert(reply.response.headers_mut(), CONTENT_RANGE, &range::unsatisfied(length));
+                return reply;
+            }
+            (_, length) => {
+                let status = object_status(&head);
+                set_content_length(&mut headers, status, length);
+                let body = if is_bodyless(method, status) {
+                    ClientBody::empty()
+                } else {
+                    ClientBody::stream(object.body(None), length)
+                };
+                return Reply::new(status, headers, body, tier);
+            }
+        };
     range::remove_digests(&mut headers);
     set_content_length(&mut headers, StatusCode::PARTIAL_CONTENT, count);
     let body = ClientBody::stream(body, count);
     Reply::new(StatusCode::PARTIAL_CONTENT, headers, body, tier)
 }
 
-/// The requested part. Ranges apply only to `GET` and `200`, after all other preconditions (RFC
+/// The requested ranges. Ranges apply only to `GET` and `200`, after all other preconditions (RFC
 /// 9110 section 14.2).
-fn requested_part(
+fn requested_ranges(
     site: &Site,
     method: &Method,
     headers: &HeaderMap,

@@ -83,7 +83,7 @@ fn build_frame(kind: u8, flags: u8, stream: u32, data: &[u8]) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn window_updates_do_not_cut_the_last_response_of_a_retired_connection() {
+async fn window_updates_do_not_truncate_the_last_response_of_a_retired_connection() {
     const BODY_BYTES: usize = 400_000;
     let (rig, _) = EdgeRig::new(|_| async { Response::new(text(vec![7; BODY_BYTES])) }).await;
     let address = rig.add_edge(EdgeConfig { connection_age_ms: 1, ..EdgeConfig::default() }).await;

@@ -32,7 +32,7 @@ const BODIES_MAX: usize = 16;
 /// frame.
 const PIECES_MAX: usize = 64;
 
-/// The parts of bodies that h2 has received and not written completely.
+/// The pieces of bodies that h2 has received and not written completely.
 #[derive(Default)]
 pub(crate) struct BodyBuffers(Mutex<VecDeque<Bytes>>);
 
@@ -302,7 +302,7 @@ mod tests {
             let lent = BodyBuffers::default();
             let one = bytes.slice(..length / 3);
             let other = bytes.slice(length / 3..);
-            [one, other].iter().for_each(|part| lent.track(part));
+            [one, other].iter().for_each(|piece| lent.track(piece));
             let mut to = LimitedWriter { write_limits: again, received: Vec::new(), writes: 0 };
             send_tracked(&mut batch, &mut to, &bytes, &sizes, &lent);
             prop_assert!(to.received == bytes);

@@ -371,17 +371,17 @@ mod tests {
     proptest! {
         #[test]
         fn request_lines_are_found_at_any_read_boundary(
-            cuts in prop::collection::vec(0..REQUESTS.len(), 0..8),
+            splits in prop::collection::vec(0..REQUESTS.len(), 0..8),
             room in 1_usize..300,
         ) {
-            let mut cuts = cuts;
-            cuts.sort_unstable();
+            let mut splits = splits;
+            splits.sort_unstable();
             let mut pieces = Vec::new();
             let mut from = 0;
-            for cut in cuts.into_iter().chain([REQUESTS.len()]) {
-                if cut > from {
-                    pieces.push(&REQUESTS.as_bytes()[from..cut]);
-                    from = cut;
+            for split in splits.into_iter().chain([REQUESTS.len()]) {
+                if split > from {
+                    pieces.push(&REQUESTS.as_bytes()[from..split]);
+                    from = split;
                 }
             }
             let got = String::from_utf8(read_by_hyper(&pieces, room)).unwrap();

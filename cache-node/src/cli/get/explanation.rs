@@ -95,8 +95,8 @@ fn object_lines(explained: &Value) -> Vec<(&'static str, String)> {
     let mut lines = vec![("site", format!("{site}, origin {origin}"))];
     lines.extend(explained["rule"].as_str().map(|rule| ("rule", rule.to_owned())));
     lines.push(("key", key));
-    if let Some(parts) = explained["key_parts"].as_array() {
-        lines.push(("key parts", parts.iter().map(text).collect::<Vec<_>>().join(", ")));
+    if let Some(components) = explained["key_parts"].as_array() {
+        lines.push(("key parts", components.iter().map(text).collect::<Vec<_>>().join(", ")));
     }
     let local = &explained["here"];
     if local.is_null() {

@@ -133,9 +133,9 @@ impl EditedSite {
 }
 
 fn read_list(keys: &Map<String, Value>, key: &str) -> Vec<Value> {
-    let mut parts = key.split('.');
-    let first = parts.next().and_then(|part| keys.get(part));
-    let list = parts.fold(first, |table, part| table?.get(part));
+    let mut segments = key.split('.');
+    let first = segments.next().and_then(|segment| keys.get(segment));
+    let list = segments.fold(first, |table, segment| table?.get(segment));
     list.and_then(Value::as_array).cloned().unwrap_or_default()
 }
 

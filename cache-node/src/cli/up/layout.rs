@@ -52,7 +52,7 @@ pub(super) fn inspect(folder: &Path) -> Result<Option<ClusterFile>, CliError> {
     }
 }
 
-/// Fails unless the folder has only what an interrupted start leaves: a lock and a partial record.
+/// Fails unless the folder has only what an interrupted start leaves: a lock and a partial file.
 fn check_only_leftovers(folder: &Path) -> Result<(), CliError> {
     let temporary = files::temporary_path(Path::new(CLUSTER_FILE_NAME));
     let ours = [Path::new(files::LOCK_FILE), &temporary];

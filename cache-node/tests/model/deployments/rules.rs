@@ -108,13 +108,13 @@ fn are_deployments(purges: &[(usize, DeploymentPurge)]) -> bool {
 
 fn judge_content(visit: &FileVisit<'_>) -> Option<bool> {
     let plan = &visit.history.plan;
-    let WireResponse { status, body, cut, .. } = visit.response;
+    let WireResponse { status, body, truncated, .. } = visit.response;
     let is_right = |source: ServerFetch| match visit.file {
         _ if source.is_stand_in => *status == plan.stand_in_status,
         SiteFile::Page => *status == 200,
         SiteFile::Script(version) => *status == 200 && *body == write_script(plan, version),
     };
-    Some(!cut && visit.find_source().is_some_and(is_right))
+    Some(!truncated && visit.find_source().is_some_and(is_right))
 }
 
 fn judge_connection(visit: &FileVisit<'_>) -> Option<bool> {

@@ -42,15 +42,15 @@ pub(crate) fn count_overtaken_downloads(history: &RunHistory) -> usize {
     list_overtaken(history).count()
 }
 
-/// Clients such as wget would complete a cut download with the new version.
+/// Clients such as wget would complete a truncated download with the new version.
 pub(super) fn check_downloads_complete(history: &RunHistory) -> Vec<RuleViolation> {
     let report = |client: &ClientExchange| {
         RuleViolation::unless_overloaded("a replacement cuts a download", client.to_string())
     };
-    list_overtaken(history).filter(|client| client.response.cut).map(report).collect()
+    list_overtaken(history).filter(|client| client.response.truncated).map(report).collect()
 }
 
-/// The last cut response that this client has had for this URL, if it now requests a rest
+/// The last truncated response that this client has had for this URL, if it now requests a rest
 /// without naming a version.
 fn find_resumed<'a>(
     history: &'a RunHistory,
@@ -58,19 +58,22 @@ fn find_resumed<'a>(
 ) -> Option<&'a ClientExchange> {
     let headers = &client.request.headers;
     let range = headers.get("range")?;
-    let is_own_cut = |earlier: &&ClientExchange| {
+    let is_own_truncated = |earlier: &&ClientExchange| {
         earlier.visit.user == client.visit.user
             && earlier.request.target == client.request.target
             && earlier.done <= client.sent
-            && earlier.response.cut
+            && earlier.response.truncated
     };
-    let cut = history.events.clients.iter().rfind(is_own_cut)?;
-    let is_rest = range.ends_with('-') || is_exact_rest(cut, range);
-    (is_rest && !headers.has("if-range") && !headers.has("if-match")).then_some(cut)
+    let truncated = history.events.clients.iter().rfind(is_own_truncated)?;
+    let is_rest = range.ends_with('-') || is_exact_rest(truncated, range);
+    (is_rest && !headers.has("if-range") && !headers.has("if-match")).then_some(truncated)
 }
 
-fn is_exact_rest(cut: &ClientExchange, range: &str) -> bool {
-    cut.response.list_resuming_ranges().is_some_and(|rests| rests.iter().any(|it| it == range))
+fn is_exact_rest(truncated: &ClientExchange, range: &str) -> bool {
+    truncated
+        .response
+        .list_resuming_ranges()
+        .is_some_and(|rests| rests.iter().any(|it| it == range))
 }
 
 /// Whether a 409 keeps a client from resuming a file of which the upstream has had several versions.
@@ -86,15 +89,15 @@ pub(super) fn is_refused_resumption(history: &RunHistory, client: &ClientExchang
         && history.events.periods.iter().any(is_replacement)
 }
 
-/// A client that appends the rest to a cut download must not end up with two versions in one file.
+/// A client that appends the rest to a truncated download must not end up with two versions in one file.
 pub(super) fn check_resumed_versions(history: &RunHistory) -> Vec<RuleViolation> {
     let judge = |client: &ClientExchange| {
-        let cut = find_resumed(history, client)?;
+        let truncated = find_resumed(history, client)?;
         let resource = &history.world.scenario.resources[client.visit.resource];
         let is_mixed = resource.validator == Validator::Strong
-            && is_exact_rest(cut, client.request.headers.get("range")?)
+            && is_exact_rest(truncated, client.request.headers.get("range")?)
             && matches!(client.response.status, 200 | 206 | 416)
-            && client.response.headers.get("etag") != cut.response.headers.get("etag");
+            && client.response.headers.get("etag") != truncated.response.headers.get("etag");
         is_mixed.then(|| {
             RuleViolation::certain("a download is resumed with another version", client.to_string())
         })

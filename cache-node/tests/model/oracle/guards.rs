@@ -63,7 +63,7 @@ pub(super) fn check_client_rates(history: &RunHistory) -> Vec<RuleViolation> {
     let mut violations = Vec::new();
     for key in ["requests_per_s", "misses_per_s"] {
         let Some((rate, burst)) = read_limit(history, key) else { continue };
-        let all = history.events.clients.iter().filter(|it| !it.response.cut);
+        let all = history.events.clients.iter().filter(|it| !it.response.truncated);
         let counted: Vec<_> = all.filter(|it| key == "requests_per_s" || is_miss(it)).collect();
         let exceeds = |first: &ClientExchange, last: &ClientExchange| {
             let within = counted.iter().filter(|it| first.sent <= it.sent && it.done <= last.done);

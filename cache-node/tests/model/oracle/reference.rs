@@ -252,9 +252,10 @@ impl UpstreamOutcome {
             let prefix = format!("http://{}{}", world.site_host(), world.link_prefix());
             let restored = String::from_utf8_lossy(&actual.body)
                 .replace(&prefix, &world.fill_in("http://{store:port}"));
-            restored.as_bytes() == expected.body || actual.cut
+            restored.as_bytes() == expected.body || actual.truncated
         } else {
-            actual.body == expected.body || (actual.cut && expected.body.starts_with(&actual.body))
+            actual.body == expected.body
+                || (actual.truncated && expected.body.starts_with(&actual.body))
         };
         match actual.status {
             200 | 206 => {

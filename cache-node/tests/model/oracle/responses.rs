@@ -77,12 +77,12 @@ impl ResponseCase<'_> {
             return None;
         }
         let failed = matches!(response.status, NO_RESPONSE | 502 | 504);
-        if (failed || response.cut) && self.may_fail() {
+        if (failed || response.truncated) && self.may_fail() {
             // The bytes that arrived before the failure must still be correct for this client.
             if failed || response.body.is_empty() || self.is_explained(Some(FAILURE_GRACE)) {
                 return None;
             }
-        } else if response.cut && (failed || self.is_explained(None)) {
+        } else if response.truncated && (failed || self.is_explained(None)) {
             return Some(RuleViolation::unless_overloaded(
                 "a response is cut without a cause",
                 detail,
@@ -202,7 +202,7 @@ impl ResponseCase<'_> {
             states.iter().any(|past| (self.client.sent..=self.client.done).contains(&past.ended));
 
         self.had_trouble(FAILURE_GRACE, |_| true)
-            || (changed && self.client.response.cut)
+            || (changed && self.client.response.truncated)
             || (self.site.has_digests() && ends_in_digest(path) && recent.any(lacks_digest))
             || resource.is_some_and(|resource| resource.has(Quirk::QuotesSignature))
             || world.scenario.has_unusable_secret()
@@ -230,7 +230,8 @@ impl ResponseCase<'_> {
     /// `damage_window` also accepts damaged bytes that the upstream sent that long ago.
     fn is_explained(&self, damage_window: Option<Duration>) -> bool {
         let response = &self.client.response;
-        let whole_body = response.status == 200 && self.request.method == "GET" && !response.cut;
+        let whole_body =
+            response.status == 200 && self.request.method == "GET" && !response.truncated;
         let verified = whole_body && self.site.has_digests() && !response.is_passed();
         let direct = self.past_states().iter().any(|past| {
             self.matching_outcomes(past.state, &self.request).iter().any(|ending| {

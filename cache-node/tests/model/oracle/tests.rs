@@ -164,7 +164,7 @@ fn damaged_bytes_never_arrive_whole() {
     written.change(UpstreamChange::Begin(Trouble::FlipsBytes));
     written.fetch(Alice);
     assert_eq!(written.broken_rules(), ["bytes without their digest"]);
-    written.history.events.clients[0].response.cut = true;
+    written.history.events.clients[0].response.truncated = true;
     assert_eq!(written.broken_rules(), NO_VIOLATIONS);
 }
 

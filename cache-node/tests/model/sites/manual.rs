@@ -20,15 +20,15 @@ impl<'a> PageSettings<'a> {
     /// folder still does, or any client could escape that rule.
     fn select_path(self) -> &'a str {
         let ends = ["%3F", "%23", "%EF%BC%9F"].into_iter().filter_map(|it| self.path.find(it));
-        let cut = &self.path[..ends.min().unwrap_or(self.path.len())];
+        let truncated = &self.path[..ends.min().unwrap_or(self.path.len())];
         let site = SiteRules(self.site);
         let is_suffix = |rule: &Value| {
             rule["glob"].as_str().is_some_and(|it| !it.ends_with('*'))
                 || strings(&rule["extensions"]).next().is_some()
         };
         match site.find_rule(self.path) {
-            rule if rule == site.find_rule(cut) => self.path,
-            Some(rule) if is_suffix(rule) => cut,
+            rule if rule == site.find_rule(truncated) => self.path,
+            Some(rule) if is_suffix(rule) => truncated,
             _ => "",
         }
     }

@@ -70,7 +70,7 @@ impl EventContext<'_> {
             SiteEvent::Exchange(exchange) => {
                 let rule = self.judge_exchange(exchange)?;
                 // An overloaded machine can cause timeouts, and can delay the end of a fetch.
-                let is_error = exchange.response.status >= 500 || exchange.response.cut;
+                let is_error = exchange.response.status >= 500 || exchange.response.truncated;
                 let needs_repeat = is_error || rule == OUTLIVED;
                 Some(RuleViolation { rule, detail: exchange.to_string(), needs_repeat })
             }

@@ -1,4 +1,4 @@
-//! One run of a plan: its addresses, its mock servers, and the record of what happens.
+//! One run of a plan: its addresses, its mock servers, and the log of what happens.
 
 use std::fmt;
 use std::io;

@@ -124,7 +124,7 @@ impl Fetch {
         } else {
             response.body == expected.body
         };
-        !response.cut
+        !response.truncated
             && response.status == expected.status
             && expected.headers.0.iter().all(has_header)
             && (has_body || expected.status == 404)

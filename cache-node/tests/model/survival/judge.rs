@@ -135,7 +135,8 @@ impl PullJudge<'_> {
             let whole = (*original).clone();
             let is_range = response.status == 206;
             let sent = if is_range { whole.apply_range(&fetch.request.headers) } else { whole };
-            sent.body == response.body || (response.cut && sent.body.starts_with(&response.body))
+            sent.body == response.body
+                || (response.truncated && sent.body.starts_with(&response.body))
         });
         let violate =
             |rule| Err(RuleViolation::certain(rule, self.describe(&fetch.describe(response))));

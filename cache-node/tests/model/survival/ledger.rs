@@ -71,7 +71,7 @@ pub(super) struct Ledger<'a> {
     plan: &'a Plan,
     running: [bool; NODES + 1],
     pub(super) outage: Option<Outage>,
-    records: Vec<ContentEntry>,
+    entries: Vec<ContentEntry>,
     /// The nodes with damage, by the body's digest and the chunk.
     damaged: BTreeMap<String, BTreeMap<usize, BTreeSet<usize>>>,
     /// Keyed by the body's digest.
@@ -84,15 +84,15 @@ pub(super) struct Ledger<'a> {
 
 impl<'a> Ledger<'a> {
     pub(super) fn new(plan: &'a Plan) -> Self {
-        let mut records = vec![ContentEntry::default(); plan.contents.len()];
-        for (record, content) in records.iter_mut().zip(&plan.contents) {
-            record.publication.is_private = content.is_private;
+        let mut entries = vec![ContentEntry::default(); plan.contents.len()];
+        for (entry, content) in entries.iter_mut().zip(&plan.contents) {
+            entry.publication.is_private = content.is_private;
         }
         Self {
             plan,
             running: [true; NODES + 1],
             outage: None,
-            records,
+            entries,
             damaged: BTreeMap::new(),
             purges: BTreeMap::new(),
             attempted: BTreeSet::new(),
@@ -105,17 +105,17 @@ impl<'a> Ledger<'a> {
     }
 
     pub(super) fn is_pinned(&self, content: usize) -> bool {
-        self.records[content].pin.is_some()
+        self.entries[content].pin.is_some()
     }
 
     pub(super) fn publication(&mut self, content: usize) -> &mut Publication {
-        &mut self.records[content].publication
+        &mut self.entries[content].publication
     }
 
     pub(super) fn record_pin(&mut self, order: PinOrder) {
-        let record = &mut self.records[order.content];
-        record.pin = Some(PinRow { order, emptied: BTreeSet::new(), lacks_layer: false });
-        record.is_for_anyone = order.is_for_anyone;
+        let entry = &mut self.entries[order.content];
+        entry.pin = Some(PinRow { order, emptied: BTreeSet::new(), lacks_layer: false });
+        entry.is_for_anyone = order.is_for_anyone;
     }
 
     pub(super) fn record_stop(&mut self, member: usize, by: StopKind) {
@@ -128,12 +128,12 @@ impl<'a> Ledger<'a> {
 
     pub(super) fn record_start(&mut self, member: usize) {
         self.running[member] = true;
-        let refusals = self.records.iter_mut().map(|record| &mut record.refusal);
+        let refusals = self.entries.iter_mut().map(|entry| &mut entry.refusal);
         refusals.chain(self.purges.values_mut()).for_each(|it| it.spread(self.running));
     }
 
     pub(super) fn record_empty_disk(&mut self, node: usize) {
-        for pin in self.records.iter_mut().filter_map(|record| record.pin.as_mut()) {
+        for pin in self.entries.iter_mut().filter_map(|entry| entry.pin.as_mut()) {
             pin.emptied.insert(node);
         }
     }
@@ -150,7 +150,7 @@ impl<'a> Ledger<'a> {
 
     /// The pin has reported `ready` with all members running, so it has all its copies again.
     pub(super) fn record_ready(&mut self, content: usize) {
-        let pin = self.records[content].pin.as_mut().unwrap();
+        let pin = self.entries[content].pin.as_mut().unwrap();
         pin.emptied = BTreeSet::new();
         pin.lacks_layer = false;
     }
@@ -158,10 +158,10 @@ impl<'a> Ledger<'a> {
     /// A refusal closes a whole pin and a whole repository, but only one path of other content.
     pub(super) fn record_refusal(&mut self, pull: Pull, path: &str) {
         let is_image = self.plan.contents[pull.content].kind == ContentKind::Image;
-        let record = &mut self.records[pull.content];
-        record.refused_path = (!is_image && record.pin.is_none()).then(|| path.to_owned());
-        record.refusal.0[pull.node] = true;
-        record.refusal.spread(self.running);
+        let entry = &mut self.entries[pull.content];
+        entry.refused_path = (!is_image && entry.pin.is_none()).then(|| path.to_owned());
+        entry.refusal.0[pull.node] = true;
+        entry.refusal.spread(self.running);
     }
 
     pub(super) fn record_pull(&mut self, pull: Pull, has_succeeded: bool) {
@@ -169,7 +169,7 @@ impl<'a> Ledger<'a> {
             return;
         }
         self.attempted.insert(pull);
-        let Publication { version, is_deleted, .. } = self.records[pull.content].publication;
+        let Publication { version, is_deleted, .. } = self.entries[pull.content].publication;
         if has_succeeded && version == 0 && !is_deleted && !self.is_failing(pull.content) {
             self.allowed.insert(pull);
         }
@@ -179,12 +179,12 @@ impl<'a> Ledger<'a> {
     /// version, and of the current one if the upstream shows it.
     pub(super) fn record_purge(&mut self, content: usize, has_succeeded: bool) -> Vec<String> {
         let purged = &self.plan.contents[content];
-        let publication = self.records[content].publication;
+        let publication = self.entries[content].publication;
         let is_shown = !self.is_failing(content) && !publication.is_deleted;
-        let pinned = self.records[content].pin.take().map(|_| 0);
+        let pinned = self.entries[content].pin.take().map(|_| 0);
         let versions = pinned.into_iter().chain(is_shown.then_some(publication.version));
-        for (record, other) in self.records.iter_mut().zip(&self.plan.contents) {
-            if let Some(pin) = &mut record.pin {
+        for (entry, other) in self.entries.iter_mut().zip(&self.plan.contents) {
+            if let Some(pin) = &mut entry.pin {
                 pin.lacks_layer |= other.versions[0].large[0] == purged.versions[0].large[0];
             }
         }
@@ -234,24 +234,24 @@ impl<'a> Ledger<'a> {
     /// Whether the pin must become `ready`: from its other copies, or from the upstream. The
     /// login of a private pin is not stored, so such a pin cannot be fetched again.
     pub(super) fn can_be_repaired(&self, content: usize) -> bool {
-        let ContentEntry { publication, pin, .. } = &self.records[content];
+        let ContentEntry { publication, pin, .. } = &self.entries[content];
         let is_unchanged = publication.version == 0 && !publication.is_deleted;
         let can_be_fetched = is_unchanged && !publication.is_private && !self.is_failing(content);
         pin.as_ref().is_some_and(|pin| can_be_fetched || self.has_every_chunk(pin))
     }
 
     pub(super) fn expect(&self, pull: Pull) -> Expectation {
-        let record = &self.records[pull.content];
-        let Publication { version, is_private, is_deleted } = record.publication;
+        let entry = &self.entries[pull.content];
+        let Publication { version, is_private, is_deleted } = entry.publication;
         let is_refused = is_private && pull.reader != Reader::Owner;
-        if is_refused && !record.is_for_anyone {
+        if is_refused && !entry.is_for_anyone {
             return self.expect_for_refused_reader(pull);
         }
         // The response may come from either the upstream or the pin.
-        let is_undecided = record.is_for_anyone || self.fails_for_tokens_only(pull.content);
+        let is_undecided = entry.is_for_anyone || self.fails_for_tokens_only(pull.content);
         if !self.is_failing(pull.content) && !is_deleted && !is_refused {
             let pinned = (is_undecided && version != 0).then_some(0);
-            let is_partial = is_private && record.is_for_anyone && version != 0;
+            let is_partial = is_private && entry.is_for_anyone && version != 0;
             if is_partial && !self.is_served_by_pin(pull) {
                 return Expectation::Unspecified;
             }
@@ -267,7 +267,7 @@ impl<'a> Ledger<'a> {
 
     fn expect_for_refused_reader(&self, pull: Pull) -> Expectation {
         let content = &self.plan.contents[pull.content];
-        let record = &self.records[pull.content];
+        let entry = &self.entries[pull.content];
         if content.is_private {
             return Expectation::GetsNothing { rule: DISCLOSES, path: None };
         }
@@ -278,17 +278,17 @@ impl<'a> Ledger<'a> {
             (earlier.content, earlier.node) == (pull.content, pull.node)
                 && (settings.remember_s > 1 || (is_own && settings.unreachable == "allow"))
         };
-        if !record.refusal.0[pull.node] || self.attempted.iter().any(is_remembered) {
+        if !entry.refusal.0[pull.node] || self.attempted.iter().any(is_remembered) {
             return Expectation::Unspecified;
         }
-        Expectation::GetsNothing { rule: STAYS_OPEN, path: record.refused_path.clone() }
+        Expectation::GetsNothing { rule: STAYS_OPEN, path: entry.refused_path.clone() }
     }
 
     /// The table under "Pinned content in an outage".
     fn is_served_by_pin(&self, pull: Pull) -> bool {
-        let record = &self.records[pull.content];
+        let entry = &self.entries[pull.content];
         let settings = &self.plan.settings;
-        let Some(pin) = record.pin.as_ref().filter(|pin| self.has_every_chunk(pin)) else {
+        let Some(pin) = entry.pin.as_ref().filter(|pin| self.has_every_chunk(pin)) else {
             return false;
         };
         let kind = self.plan.contents[pull.content].kind;
@@ -299,10 +299,10 @@ impl<'a> Ledger<'a> {
         if lacks_token || (pull.client == PullClient::CopyAll && !pin.order.has_all_platforms) {
             return false;
         }
-        if kind == ContentKind::Page || record.is_for_anyone {
+        if kind == ContentKind::Page || entry.is_for_anyone {
             return true;
         }
-        if !record.publication.is_private {
+        if !entry.publication.is_private {
             return !is_failing || settings.unreachable != "refuse";
         }
         // Each token of a registry is a new identity.

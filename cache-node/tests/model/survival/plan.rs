@@ -364,7 +364,7 @@ impl PlanWriter {
         }
     }
 
-    /// Damages one body on every node, mostly in different chunks. A power cut may follow.
+    /// Damages one body on every node, mostly in different chunks. A power loss may follow.
     fn add_damage(&mut self, content: usize) {
         let body = self.rng.below(self.plan.contents[content].versions[0].large.len());
         let first = self.rng.below(LARGE_CHUNKS);

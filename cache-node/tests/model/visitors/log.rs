@@ -1,4 +1,4 @@
-//! The timed record of a story, and the facts that all rules derive from it.
+//! The timed log of a story, and the facts that all rules derive from it.
 
 use std::fmt;
 use std::io::Write;

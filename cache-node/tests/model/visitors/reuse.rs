@@ -29,7 +29,7 @@ const PURGED: StoryRule = StoryRule::certain("hits after a purge", "a purged res
 
 pub(super) fn check_reuse(log: &StoryLog, checks: &mut RuleChecks) {
     for call in &log.calls {
-        let source = if call.response.cut { None } else { log.find_source(call) };
+        let source = if call.response.truncated { None } else { log.find_source(call) };
         let is_declined = call.response.status == 504
             && log.site.read_directive(&call.request, "only-if-cached").is_some();
         let is_failure = call.response.status == 502 && log.is_in_outage(call);

@@ -1,4 +1,4 @@
-//! Runs commands and whole clusters on the simulated hosts of `shoal-lab`, whose links can be cut
+//! Runs commands and whole clusters on the simulated hosts of `shoal-lab`, whose links can be severed
 //! in either direction.
 
 use std::fs;
@@ -57,7 +57,7 @@ impl NamespaceLab {
     }
 
     /// Drops the packets from `from` to `to`.
-    pub(super) fn cut(&self, from: &str, to: &str) {
+    pub(super) fn sever(&self, from: &str, to: &str) {
         ip(&self.0.link_args(from, to, true).unwrap());
     }
 

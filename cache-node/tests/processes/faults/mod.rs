@@ -1,4 +1,4 @@
-//! Tests faults under load: members are killed, paused and restarted, links are cut in one or both
+//! Tests faults under load: members are killed, paused and restarted, links are severed in one or both
 //! directions, and disks fill up. No client request may fail, and no byte may be wrong.
 //!
 //! Cutting links needs network namespaces, and a full disk needs a small file system. The tests

@@ -1,4 +1,4 @@
-//! Cuts links between hosts, in one or both directions, while all nodes are under load.
+//! Severs links between hosts, in one or both directions, while all nodes are under load.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use super::lab::{LabCluster, is_root};
 use crate::common::{until, wide_turn};
 
 /// Longer than an election, and than a session lease of 6 s.
-const CUT_DURATION: Duration = Duration::from_secs(8);
+const PARTITION_DURATION: Duration = Duration::from_secs(8);
 const SETTLE_DEADLINE: Duration = Duration::from_secs(40);
 const SUPERS: [&str; 3] = ["super-0", "super-1", "super-2"];
 
@@ -21,23 +21,27 @@ fn agreed_leader(cluster: &LabCluster) -> Option<(String, u64)> {
     (named.len() == 1).then(|| named.remove(0))
 }
 
-type CutLink = (String, String);
+type BrokenLink = (String, String);
 
-/// Cuts links for a while under load, and checks that all super-nodes agree on a leader afterwards.
-fn assert_survives(cluster: &LabCluster, origin_ratio: &str, cuts: impl Fn(&str) -> Vec<CutLink>) {
+/// Severs links for a while under load, and checks that all super-nodes agree on a leader afterwards.
+fn assert_survives(
+    cluster: &LabCluster,
+    origin_ratio: &str,
+    broken_links: impl Fn(&str) -> Vec<BrokenLink>,
+) {
     let load = cluster.load(origin_ratio);
     let (leader, term) = until("a leader", SETTLE_DEADLINE, || agreed_leader(cluster));
-    let cuts = cuts(&leader);
-    cuts.iter().for_each(|(from, to)| cluster.lab.cut(from, to));
-    std::thread::sleep(CUT_DURATION);
-    cuts.iter().for_each(|(from, to)| cluster.lab.heal(from, to));
+    let broken_links = broken_links(&leader);
+    broken_links.iter().for_each(|(from, to)| cluster.lab.sever(from, to));
+    std::thread::sleep(PARTITION_DURATION);
+    broken_links.iter().for_each(|(from, to)| cluster.lab.heal(from, to));
     let (_, last) = until("all agree again", SETTLE_DEADLINE, || agreed_leader(cluster));
     assert!(last >= term, "the term went back from {term} to {last}");
     load.assert_passes();
 }
 
 /// Lists the links from each host in `from` to each host in `to`.
-fn links<'a>(from: &[&'a str], to: &[&'a str]) -> Vec<CutLink> {
+fn links<'a>(from: &[&'a str], to: &[&'a str]) -> Vec<BrokenLink> {
     let link = |from: &'a str, to: &'a str| (from.to_owned(), to.to_owned());
     from.iter().flat_map(|from| to.iter().map(move |to| link(from, to))).collect()
 }
@@ -99,7 +103,7 @@ fn both_sides_of_a_partition_report_running_members_as_disconnected() {
     let majority = [leader.as_str(), other, "node-1"];
     let minority = [voter, "node-0"];
     for (from, to) in [links(&minority, &majority), links(&majority, &minority)].concat() {
-        cluster.lab.cut(&from, &to);
+        cluster.lab.sever(&from, &to);
     }
     until("node-0 takes node-1 for down", SETTLE_DEADLINE, || {
         (cluster.count_members_with("node-0", "state", &"down".into())? > 0).then_some(())

@@ -1,4 +1,4 @@
-//! PURE. The leader's record of budgets: what each node has reserved, and what it should get.
+//! PURE. The leader's ledger of budgets: what each node has reserved, and what it should get.
 //!
 //! Shares are max-min fair. The demand of clients on all nodes is met first, then that of prefetches and
 //! copies. Units that cannot be divided evenly go to the nodes whose requests have waited longest.
@@ -44,7 +44,7 @@ struct Reservation {
 }
 
 impl BudgetHome {
-    /// The record of a super-node that has been the leader since `now_ms` at the latest.
+    /// The ledger of a super-node that has been the leader since `now_ms` at the latest.
     pub fn new(now_ms: u64) -> Self {
         Self { settled_at_ms: now_ms + SHARE_LEASE_MS, budgets: HashMap::new() }
     }
@@ -92,7 +92,7 @@ impl BudgetHome {
 }
 
 impl HomeBudget {
-    /// Removes the reservations of silent nodes. Returns whether the record is still needed.
+    /// Removes the reservations of silent nodes. Returns whether the ledger is still needed.
     fn expire(&mut self, now_ms: u64) -> bool {
         self.nodes.retain(|_, entry| now_ms < entry.received_ms + RESERVED_MS);
         !self.nodes.is_empty() || !self.pauses.list(now_ms).is_empty()

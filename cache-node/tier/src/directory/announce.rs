@@ -87,8 +87,8 @@ impl Directory {
             batch.retain(|HoldingChange { key, object, held, .. }| {
                 *held != HeldChunks::Nothing || (self.local.held)(key) != Some(*object)
             });
-            for part in split_into_batches(&batch) {
-                self.send_batch(part).await;
+            for portion in split_into_batches(&batch) {
+                self.send_batch(portion).await;
             }
             self.removing.send_modify(HashSet::clear);
             batch.clear();
@@ -148,9 +148,9 @@ fn is_urgent(batch: &[HoldingChange]) -> bool {
         || batch.iter().any(|change| change.is_large || matches!(change.held, HeldChunks::Some(_)))
 }
 
-/// PURE. Splits the changes so that each part fits into an announcement.
+/// PURE. Splits the changes so that each portion fits into an announcement.
 fn split_into_batches(mut changes: &[HoldingChange]) -> Vec<&[HoldingChange]> {
-    let mut parts = Vec::new();
+    let mut portions = Vec::new();
     while !changes.is_empty() {
         let mut bytes = 0;
         let fits = changes.iter().take_while(|change| {
@@ -158,11 +158,11 @@ fn split_into_batches(mut changes: &[HoldingChange]) -> Vec<&[HoldingChange]> {
             bytes <= ANNOUNCE_BYTES_MAX
         });
         // A single change always fits: its bitmap has at most one bit per chunk.
-        let (part, rest) = changes.split_at(fits.count().max(1));
-        parts.push(part);
+        let (portion, rest) = changes.split_at(fits.count().max(1));
+        portions.push(portion);
         changes = rest;
     }
-    parts
+    portions
 }
 
 /// PURE. Creates the announcement of `changes`, with only the last change of each object.
@@ -236,12 +236,13 @@ mod tests {
         };
         let bits = vec![1; shoal_proto::limits::BITMAP_BYTES_MAX];
         let many: Vec<_> = (0..300).map(|_| change(HeldChunks::Some(bits.clone()))).collect();
-        let parts = split_into_batches(&many);
-        assert_eq!(parts.iter().map(|part| part.len()).sum::<usize>(), 300);
-        assert!(parts.len() > 2);
-        for part in parts {
+        let portions = split_into_batches(&many);
+        assert_eq!(portions.iter().map(|portion| portion.len()).sum::<usize>(), 300);
+        assert!(portions.len() > 2);
+        for portion in portions {
             assert!(
-                part.iter().map(|change| change.held.bytes()).sum::<usize>() <= ANNOUNCE_BYTES_MAX
+                portion.iter().map(|change| change.held.bytes()).sum::<usize>()
+                    <= ANNOUNCE_BYTES_MAX
             );
         }
     }

@@ -3,7 +3,7 @@
 //!
 //! Invariants: per key, only the latest change is kept; the list is bounded. If it overflows,
 //! everything that this node holds is announced instead. Dropped objects then leave obsolete
-//! records in the index, each of which costs one wasted request.
+//! rows in the index, each of which costs one wasted request.
 
 use std::collections::HashMap;
 
@@ -77,13 +77,13 @@ impl Backlog {
     }
 
     /// Puts back what could not be sent, except where a newer change exists.
-    pub(super) fn put_back(&mut self, part: BacklogBatch) {
-        for (key, change) in part.changes {
+    pub(super) fn put_back(&mut self, batch: BacklogBatch) {
+        for (key, change) in batch.changes {
             if !self.changes.contains_key(&key) {
                 self.record(key, change);
             }
         }
-        self.has_overflowed |= part.has_overflowed;
+        self.has_overflowed |= batch.has_overflowed;
     }
 }
 
@@ -124,9 +124,9 @@ mod tests {
         let mut backlog = Backlog::default();
         backlog.record(key(1), PendingChange::Publish(OLD));
         backlog.record(key(2), PendingChange::Publish(OLD));
-        let part = backlog.take(10);
+        let batch = backlog.take(10);
         backlog.record(key(1), PendingChange::Publish(NEW));
-        backlog.put_back(part);
+        backlog.put_back(batch);
         let again = backlog.take(10).changes;
         assert!(again.contains(&(key(1), PendingChange::Publish(NEW))));
         assert!(again.contains(&(key(2), PendingChange::Publish(OLD))));

@@ -146,7 +146,7 @@ impl Directory {
             }
             let by_home = self.group_by_home(self.held_leases.granted_by(Grantor::Tier));
             let renewed = by_home.iter().flat_map(|(home, leases)| {
-                leases.chunks(RENEW_LEASES_MAX).map(|part| self.renew_at(home, part))
+                leases.chunks(RENEW_LEASES_MAX).map(|batch| self.renew_at(home, batch))
             });
             join_all(renewed).await;
         }

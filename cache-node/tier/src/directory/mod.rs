@@ -450,7 +450,7 @@ impl Directory {
     }
 
     /// Returns unsent entries to the backlog.
-    pub fn restore_backlog(&self, part: BacklogBatch) {
-        self.backlog.lock().put_back(part);
+    pub fn restore_backlog(&self, batch: BacklogBatch) {
+        self.backlog.lock().put_back(batch);
     }
 }

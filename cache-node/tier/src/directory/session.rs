@@ -272,7 +272,7 @@ impl Directory {
                         }
                     }
                     Down::View(view) => self.apply_full_view(view)?,
-                    Down::ViewChange(part) => drop(self.apply_view_change(part)?),
+                    Down::ViewChange(piece) => drop(self.apply_view_change(piece)?),
                     Down::Fences(batch) => {
                         let position = self.receive_fences(&batch);
                         send(up, Up::FenceAck(v1::FenceAck { position, confirmed: None })).await?;
@@ -331,19 +331,19 @@ impl Directory {
         position: u64,
     ) -> Result<(), RpcError> {
         loop {
-            let Down::ViewChange(part) = next_event(down).await? else {
+            let Down::ViewChange(piece) = next_event(down).await? else {
                 return Err(RpcError::bug("a session began without a view"));
             };
-            if self.apply_view_change(part)? && self.changes_known.lock().position() >= position {
+            if self.apply_view_change(piece)? && self.changes_known.lock().position() >= position {
                 return Ok(());
             }
         }
     }
 
-    /// Applies a change of the view; returns false while parts of it are missing.
-    fn apply_view_change(&self, part: Bytes) -> Result<bool, RpcError> {
-        let part = v1::ViewChange::decode(part).map_err(RpcError::bug)?;
-        let view = self.changes_known.lock().add_part(&self.view(), part)?;
+    /// Applies a change of the view; returns false while pieces of it are missing.
+    fn apply_view_change(&self, piece: Bytes) -> Result<bool, RpcError> {
+        let piece = v1::ViewChange::decode(piece).map_err(RpcError::bug)?;
+        let view = self.changes_known.lock().add_piece(&self.view(), piece)?;
         let is_complete = view.is_some();
         view.into_iter().for_each(|view| self.publish_view(view));
         Ok(is_complete)

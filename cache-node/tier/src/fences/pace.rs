@@ -1,22 +1,22 @@
 //! PURE. The speed of a sweep over a node's objects or the index's heads.
 //!
 //! Readers check the fences, so a sweep only frees space and lets old fences be forgotten. It therefore
-//! reads a thousand records per second, whatever their number. It is faster while it finds much to
+//! reads a thousand rows per second, whatever their number. It is faster while it finds much to
 //! remove, and if new fences would otherwise displace those that it has yet to apply.
 
 use std::time::Duration;
 
 use shoal_proto::limits::{FENCES_KEPT_MAX, FENCES_MAX};
 
-/// The pause for each record that was read, in milliseconds.
-const PAUSE_MS_PER_RECORD: u64 = 1;
-/// For each record that is removed, this many are read without a pause.
+/// The pause for each row that was read, in milliseconds.
+const PAUSE_MS_PER_ROW: u64 = 1;
+/// For each row that is removed, this many are read without a pause.
 const READS_PER_REMOVAL: u64 = 4;
 
 /// The progress of one sweep. Its *backlog* is the number of fences that cannot be forgotten yet.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SweepPace {
-    records: u64,
+    rows: u64,
     read: u64,
     first_backlog: usize,
     /// The backlog at which fences are lost.
@@ -24,9 +24,9 @@ pub struct SweepPace {
 }
 
 impl SweepPace {
-    /// Begins a sweep over about this many `records`.
-    pub fn new(records: u64, backlog: usize) -> Self {
-        Self { records, read: 0, first_backlog: backlog, backlog_max: FENCES_KEPT_MAX }
+    /// Begins a sweep over about this many `rows`.
+    pub fn new(rows: u64, backlog: usize) -> Self {
+        Self { rows, read: 0, first_backlog: backlog, backlog_max: FENCES_KEPT_MAX }
     }
 
     /// Keeps up with super-nodes of release 0.3, which have fewer fences.
@@ -40,13 +40,11 @@ impl SweepPace {
         self.read += read;
         let arrived = backlog.saturating_sub(self.first_backlog) as u64;
         let allowed = self.backlog_max as u64 / 4;
-        let is_behind = self.read.saturating_mul(allowed) < arrived.saturating_mul(self.records);
+        let is_behind = self.read.saturating_mul(allowed) < arrived.saturating_mul(self.rows);
         if is_behind || backlog > self.backlog_max * 2 / 3 {
             return Duration::ZERO;
         }
-        Duration::from_millis(
-            read.saturating_sub(removed * READS_PER_REMOVAL) * PAUSE_MS_PER_RECORD,
-        )
+        Duration::from_millis(read.saturating_sub(removed * READS_PER_REMOVAL) * PAUSE_MS_PER_ROW)
     }
 }
 
@@ -55,10 +53,10 @@ mod tests {
     use super::*;
 
     /// The seconds of a sweep that removes nothing, while 20 fences arrive per second.
-    fn measure_sweep_s(records: u64, first_backlog: usize) -> u64 {
-        let mut pace = SweepPace::new(records, first_backlog);
+    fn measure_sweep_s(rows: u64, first_backlog: usize) -> u64 {
+        let mut pace = SweepPace::new(rows, first_backlog);
         let mut elapsed_s = 0;
-        for _ in 0..records / 1_000 {
+        for _ in 0..rows / 1_000 {
             elapsed_s +=
                 pace.record_batch(1_000, 0, first_backlog + 20 * elapsed_s as usize).as_secs();
         }

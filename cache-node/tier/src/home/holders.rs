@@ -88,11 +88,11 @@ mod tests {
 
     #[test]
     fn partial_holders_may_cover_an_object_together() {
-        let part = |bits: u8| holder(1, "", Holding::Bitmap(vec![bits, 0]));
-        assert!(have_all_chunks(&[part(0b0101_0101), part(0b1010_1010)], 8));
-        assert!(!have_all_chunks(&[part(0b0101_0101)], 8));
-        assert!(!have_all_chunks(&[part(0b1111_1111)], 9));
-        assert!(have_all_chunks(&[part(0), holder(2, "", Holding::Complete)], 9));
+        let partial = |bits: u8| holder(1, "", Holding::Bitmap(vec![bits, 0]));
+        assert!(have_all_chunks(&[partial(0b0101_0101), partial(0b1010_1010)], 8));
+        assert!(!have_all_chunks(&[partial(0b0101_0101)], 8));
+        assert!(!have_all_chunks(&[partial(0b1111_1111)], 9));
+        assert!(have_all_chunks(&[partial(0), holder(2, "", Holding::Complete)], 9));
         assert!(!have_all_chunks(&[], 0), "there is no holder");
     }
 

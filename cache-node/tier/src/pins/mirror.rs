@@ -58,7 +58,7 @@ struct MirroredPages {
 /// All pins, searchable by key.
 #[derive(Debug, Default)]
 pub struct PinMirror {
-    records: PinRows,
+    rows: PinRows,
     pages: HashMap<u64, MirroredPages>,
     /// For the key and the lookup key of each entry: its prefix, the pin, and the entry's index.
     by_key: BTreeSet<(u64, u64, u32)>,
@@ -72,8 +72,8 @@ pub struct PinMirror {
 
 impl PinMirror {
     /// The rows of all pins.
-    pub fn records(&self) -> &PinRows {
-        &self.records
+    pub fn rows(&self) -> &PinRows {
+        &self.rows
     }
 
     /// The objects of a pin; empty if it is unknown.
@@ -212,7 +212,7 @@ impl PinMirror {
         let prefix = key_prefix(key);
         let found = self.by_key.range((prefix, 0, 0)..=(prefix, u64::MAX, u32::MAX));
         found.filter_map(|(_, serial, index)| {
-            Some((&**self.records.get(*serial)?, self.objects(*serial).get(*index as usize)?))
+            Some((&**self.rows.get(*serial)?, self.objects(*serial).get(*index as usize)?))
         })
     }
 
@@ -251,25 +251,25 @@ impl PinMirror {
         {
             pages.objects.shrink_to_fit();
         }
-        self.records.insert(pin_row);
+        self.rows.insert(pin_row);
     }
 
     /// Removes all pins except `serials`.
     pub(crate) fn retain(&mut self, serials: &BTreeSet<u64>) {
         self.is_consistent = false;
-        let known = self.records.iter().map(|pin_row| pin_row.serial);
+        let known = self.rows.iter().map(|pin_row| pin_row.serial);
         let known = known.chain(self.pages.keys().copied());
         for serial in known.filter(|serial| !serials.contains(serial)).collect::<Vec<_>>() {
-            self.records.remove(serial);
+            self.rows.remove(serial);
             self.drop_pages(serial);
         }
     }
 
     /// Ends an update; returns whether the mirror equals the state with this fingerprint.
     pub(crate) fn finish_update(&mut self, fingerprint: u64) -> bool {
-        self.is_consistent = self.records.fingerprint() == fingerprint;
+        self.is_consistent = self.rows.fingerprint() == fingerprint;
         if self.is_consistent {
-            let orphans = self.pages.keys().filter(|serial| self.records.get(**serial).is_none());
+            let orphans = self.pages.keys().filter(|serial| self.rows.get(**serial).is_none());
             for serial in orphans.copied().collect::<Vec<_>>() {
                 self.drop_pages(serial);
             }

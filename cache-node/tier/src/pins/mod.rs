@@ -4,7 +4,7 @@
 //! | file | purpose |
 //! |---|---|
 //! | `mod` | PURE: the entries of a pin, and their encoding in pages |
-//! | [`records`] | PURE: the index's table of pins, and the rules for changing it |
+//! | [`rows`] | PURE: the index's table of pins, and the rules for changing it |
 //! | `purge_table` | PURE: which pins a purge covers |
 //! | `service` | on a super-node: serves the calls about pins, and marks purged pins |
 //! | [`mirror`] | PURE: a node's copy of all pins with their objects |

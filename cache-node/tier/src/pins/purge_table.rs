@@ -40,10 +40,9 @@ pub(crate) struct PinPurgeTable {
 
 impl PinPurgeTable {
     /// Forgets the pins that have no objects any more.
-    pub(crate) fn retain(&mut self, records: &PinRows) {
+    pub(crate) fn retain(&mut self, rows: &PinRows) {
         let before = self.pages.len();
-        self.pages
-            .retain(|serial, pages| records.get(*serial).is_some_and(|it| it.pages >= *pages));
+        self.pages.retain(|serial, pages| rows.get(*serial).is_some_and(|it| it.pages >= *pages));
         if self.pages.len() < before {
             self.by_hash.retain(|(_, serial)| self.pages.contains_key(serial));
             self.unlabelled.retain(|object| self.pages.contains_key(&object.serial));
@@ -84,10 +83,10 @@ impl PinPurgeTable {
     }
 
     /// Returns the pins with an object that `matcher` matches.
-    pub(crate) fn find<'a>(&self, records: &'a PinRows, matcher: &Matcher) -> Vec<&'a PinRow> {
+    pub(crate) fn find<'a>(&self, rows: &'a PinRows, matcher: &Matcher) -> Vec<&'a PinRow> {
         let (site, hashes) = match matcher {
             Matcher::Site(site) | Matcher::Deployment(site, _) => {
-                let of_site = records.iter().filter(|it| it.site == *site && it.pages > 0);
+                let of_site = rows.iter().filter(|it| it.site == *site && it.pages > 0);
                 return of_site.map(|pin_row| &**pin_row).collect();
             }
             Matcher::Key(key) => (None, vec![key_prefix(key)]),
@@ -96,7 +95,7 @@ impl PinPurgeTable {
         };
         let found = hashes.into_iter().flat_map(|it| self.by_hash.range((it, 0)..=(it, u64::MAX)));
         let serials: BTreeSet<u64> = found.map(|(_, serial)| *serial).collect();
-        let pins = serials.into_iter().filter_map(|serial| records.get(serial));
+        let pins = serials.into_iter().filter_map(|serial| rows.get(serial));
         pins.filter(|it| site.is_none_or(|site| it.site == *site)).map(|it| &**it).collect()
     }
 }
@@ -108,10 +107,10 @@ mod tests {
 
     #[test]
     fn a_purge_finds_the_pins_of_its_key_label_or_site_and_no_others() {
-        let mut records = PinRows::default();
+        let mut rows = PinRows::default();
         let mut table = PinPurgeTable::default();
         for (serial, site, every_tag) in [(1, "a", false), (2, "a", true), (3, "b", true)] {
-            records.insert(PinRow { serial, site: site.into(), pages: 1, ..Default::default() });
+            rows.insert(PinRow { serial, site: site.into(), pages: 1, ..Default::default() });
             let labels = Some(v1::Labels { hashes: vec![10 * serial], every_tag });
             let object = table.add_page(serial, &[pinned(serial).key])[0];
             table.add_labels(object, None);
@@ -126,7 +125,7 @@ mod tests {
             (Matcher::Tag("a".into(), 99), &[2]),
             (Matcher::Site("a".into()), &[1, 2]),
         ] {
-            let found: Vec<_> = table.find(&records, &matcher).iter().map(|it| it.serial).collect();
+            let found: Vec<_> = table.find(&rows, &matcher).iter().map(|it| it.serial).collect();
             assert_eq!(found, expected, "{matcher:?}");
         }
         table.retain(&PinRows::default());

@@ -28,7 +28,7 @@ pub enum PinRefusal {
     /// A purge has removed some objects of a pin that is not complete.
     #[error("some of the content was purged while the pin was built; pin it again")]
     Purged,
-    /// There are [`PINS_MAX`] records.
+    /// There are [`PINS_MAX`] rows.
     #[error("the cluster has {PINS_MAX} pins, which is the limit")]
     TooManyPins,
     /// All pins together would have more than [`PINNED_OBJECTS_MAX`] objects.
@@ -54,7 +54,7 @@ pub enum PinRefusal {
 pub(crate) struct PinWrites {
     /// The row in its new state.
     pub(crate) pin_row: Option<PinRow>,
-    /// The number and the entries of a new page of that record.
+    /// The number and the entries of a new page of that row.
     pub(crate) page: Option<(u32, Bytes)>,
     /// A row to delete first, with all its pages.
     pub(crate) dropped: Option<Arc<PinRow>>,
@@ -63,7 +63,7 @@ pub(crate) struct PinWrites {
 /// All rows by serial.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PinRows {
-    records: BTreeMap<u64, Arc<PinRow>>,
+    rows: BTreeMap<u64, Arc<PinRow>>,
     fingerprint: u64,
 }
 
@@ -78,37 +78,37 @@ pub fn charged_bytes(pin_row: &PinRow) -> u64 {
 }
 
 impl PinRows {
-    /// Changes with every change of any record; 0 without rows.
+    /// Changes with every change of any row; 0 without rows.
     pub fn fingerprint(&self) -> u64 {
         self.fingerprint
     }
 
     /// Returns the row with this serial.
     pub fn get(&self, serial: u64) -> Option<&Arc<PinRow>> {
-        self.records.get(&serial)
+        self.rows.get(&serial)
     }
 
     /// Returns all rows, by serial.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<PinRow>> {
-        self.records.values()
+        self.rows.values()
     }
 
     /// Adds or replaces a row.
     pub(crate) fn insert(&mut self, pin_row: PinRow) {
         self.remove(pin_row.serial);
         self.fingerprint ^= hash_pair(pin_row.serial, pin_row.position);
-        self.records.insert(pin_row.serial, Arc::new(pin_row));
+        self.rows.insert(pin_row.serial, Arc::new(pin_row));
     }
 
     /// Removes a row, if it exists.
     pub(crate) fn remove(&mut self, serial: u64) {
-        if let Some(pin_row) = self.records.remove(&serial) {
+        if let Some(pin_row) = self.rows.remove(&serial) {
             self.fingerprint ^= hash_pair(serial, pin_row.position);
         }
     }
 
-    /// Returns at most `limit` records in the order of their last change, beginning after the
-    /// given position and serial, and whether further records follow.
+    /// Returns at most `limit` rows in the order of their last change, beginning after the
+    /// given position and serial, and whether further rows follow.
     pub(crate) fn list_after(&self, after: (u64, u64), limit: usize) -> (Vec<PinRow>, bool) {
         let mut later: Vec<_> = self.iter().filter(|it| (it.position, it.serial) > after).collect();
         later.sort_unstable_by_key(|pin_row| (pin_row.position, pin_row.serial));
@@ -263,9 +263,9 @@ impl PinRows {
         }
     }
 
-    /// Returns an id's complete row, or its incomplete record.
+    /// Returns an id's complete row, or its incomplete row.
     fn find_by_id(&self, id_hash: &[u8], is_complete: bool) -> Option<Arc<PinRow>> {
-        let mut records = self.iter().filter(|pin_row| pin_row.id_hash == id_hash);
-        records.find(|pin_row| (pin_row.phase() == PinPhase::Complete) == is_complete).cloned()
+        let mut rows = self.iter().filter(|pin_row| pin_row.id_hash == id_hash);
+        rows.find(|pin_row| (pin_row.phase() == PinPhase::Complete) == is_complete).cloned()
     }
 }

@@ -59,7 +59,7 @@ pub(crate) fn encode_file(mut saved: SavedPins, pins: Vec<MirroredPin>) -> Vec<u
             let objects = encode_page(objects);
             saved.pages.push(v1::PinPage { serial: pin_row.serial, number, objects });
         }
-        saved.records.push(pin_row);
+        saved.rows.push(pin_row);
     }
     let mut file = saved.encode_to_vec();
     file.extend_from_slice(blake3::hash(&file).as_bytes());
@@ -77,7 +77,7 @@ pub(crate) fn decode_file(file: &[u8]) -> Option<(PinMirror, SavedPins)> {
     for page in std::mem::take(&mut saved.pages) {
         mirror.add_page(page.serial, page.number, decode_page(&page.objects).ok()?);
     }
-    for pin_row in std::mem::take(&mut saved.records) {
+    for pin_row in std::mem::take(&mut saved.rows) {
         // The index may not have learnt of the refusal yet.
         mirror.unreported_refusals.extend(pin_row.is_refused.then_some((pin_row.serial, true)));
         mirror.put_row(pin_row);
@@ -87,7 +87,7 @@ pub(crate) fn decode_file(file: &[u8]) -> Option<(PinMirror, SavedPins)> {
 
 /// The number of pins in a file; `None` if it is damaged.
 pub fn count_pins(file: &[u8]) -> Option<usize> {
-    decode_file(file).map(|(mirror, _)| mirror.records().iter().count())
+    decode_file(file).map(|(mirror, _)| mirror.rows().iter().count())
 }
 
 impl PinMirror {
@@ -115,7 +115,7 @@ impl PinMirror {
     }
 
     fn complete_rows(&self) -> impl Iterator<Item = &PinRow> {
-        self.records().iter().map(|it| &**it).filter(|it| it.phase() == PinPhase::Complete)
+        self.rows().iter().map(|it| &**it).filter(|it| it.phase() == PinPhase::Complete)
     }
 }
 

@@ -1,5 +1,5 @@
 //! Serves the calls about pins. Nodes learn of changes from the fingerprint in each heartbeat's
-//! reply, and then read the changed records and their new pages. Also marks the pins that a purge
+//! reply, and then read the changed rows and their new pages. Also marks the pins that a purge
 //! covers.
 
 use std::sync::Arc;
@@ -44,7 +44,7 @@ impl SuperNode {
         Ok(v1::ChangePinReply { refusal: refusal.to_string() })
     }
 
-    /// Lists changed records, linearizably.
+    /// Lists changed rows, linearizably.
     pub(crate) async fn list_pins(
         &self,
         request: v1::ListPinsRequest,
@@ -52,7 +52,7 @@ impl SuperNode {
         self.raft.read_barrier(ms(RPC_DEADLINE_MS)).await?;
         let pins = self.index.pins();
         let after = (request.after_position, request.after_serial);
-        let (records, has_more) = pins.list_after(after, PIN_ROWS_PER_READ_MAX);
+        let (rows, has_more) = pins.list_after(after, PIN_ROWS_PER_READ_MAX);
         let serials = if request.wants_serials && !has_more {
             pins.iter().map(|pin_row| pin_row.serial).collect()
         } else {
@@ -60,7 +60,7 @@ impl SuperNode {
         };
         let fingerprint = pins.fingerprint();
         let history = self.raft.tier().map(crate::pins::identify_index);
-        Ok(v1::ListPinsReply { records, has_more, fingerprint, serials, history })
+        Ok(v1::ListPinsReply { rows, has_more, fingerprint, serials, history })
     }
 
     /// Marks the pins that the applied fence at `position` covers, and returns their serials.
@@ -73,8 +73,8 @@ impl SuperNode {
             return Ok(Vec::new());
         }
         let table = self.lock_purge_table().await?;
-        let records = self.index.pins();
-        let mut covered = table.find(&records, &fenced.matcher);
+        let rows = self.index.pins();
+        let mut covered = table.find(&rows, &fenced.matcher);
         drop(table);
         covered.retain(|pin_row| pin_row.began_position < position);
         let marks = covered.iter().filter(|pin_row| !pin_row.is_purged).map(|pin_row| {
@@ -91,9 +91,9 @@ impl SuperNode {
     pub(crate) async fn exclude_pinned(&self, keys: &mut Vec<ObjectKey>) -> Result<(), RpcError> {
         if !keys.is_empty() && self.index.has_used_pins() {
             let table = self.lock_purge_table().await?;
-            let records = self.index.pins();
+            let rows = self.index.pins();
             keys.retain(|key| {
-                table.find(&records, &Matcher::Key(*key)).iter().all(|pin| pin.is_purged)
+                table.find(&rows, &Matcher::Key(*key)).iter().all(|pin| pin.is_purged)
             });
         }
         Ok(())
@@ -143,8 +143,8 @@ fn update_purge_table(
     index: &Index,
     mut table: OwnedMutexGuard<PinPurgeTable>,
 ) -> Result<OwnedMutexGuard<PinPurgeTable>, RpcError> {
-    let records = index.pins();
-    table.retain(&records);
+    let rows = index.pins();
+    table.retain(&rows);
     let mut objects = table.take_unlabelled(HEAD_RETRIES_MAX);
     let mut add_labels = |table: &mut PinPurgeTable, new| {
         objects.extend(new);
@@ -154,7 +154,7 @@ fn update_purge_table(
         }
     };
     add_labels(&mut table, Vec::new());
-    for pin_row in records.iter() {
+    for pin_row in rows.iter() {
         for number in table.count_pages(pin_row.serial)..pin_row.pages {
             let page = index.read_pin_page(pin_row.serial, number).map_err(RpcError::bug)?;
             let keys: Vec<_> = decode_page(&page)?.iter().map(|pinned| pinned.key).collect();
@@ -162,6 +162,6 @@ fn update_purge_table(
             add_labels(&mut table, new);
         }
     }
-    table.fingerprint = records.fingerprint();
+    table.fingerprint = rows.fingerprint();
     Ok(table)
 }

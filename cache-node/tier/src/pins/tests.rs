@@ -41,8 +41,8 @@ pub(crate) fn page(number: u32, objects: &[PinnedObject]) -> Change {
 
 pub(crate) const COMPLETE: Change = Change::Complete(v1::PinCompletion { is_public: true });
 
-fn phases(records: &PinRows) -> Vec<(u64, PinPhase)> {
-    records.iter().map(|pin_row| (pin_row.serial, pin_row.phase())).collect()
+fn phases(rows: &PinRows) -> Vec<(u64, PinPhase)> {
+    rows.iter().map(|pin_row| (pin_row.serial, pin_row.phase())).collect()
 }
 
 #[test]
@@ -57,15 +57,15 @@ fn pages_round_trip_and_are_bounded() {
 
 #[test]
 fn pin_stays_until_its_replacement_is_complete() {
-    let mut records = PinRows::default();
+    let mut rows = PinRows::default();
     let mut apply = |serial, step| {
         // Every change is repeated, as after a lost reply.
         let request = change(serial, step);
-        records.apply(serial, &request)?;
-        let once = records.clone();
-        records.apply(serial + 100, &request)?;
-        assert_eq!(records, once);
-        Ok::<_, PinRefusal>(phases(&records))
+        rows.apply(serial, &request)?;
+        let once = rows.clone();
+        rows.apply(serial + 100, &request)?;
+        assert_eq!(rows, once);
+        Ok::<_, PinRefusal>(phases(&rows))
     };
     for step in [begin(7, 0), page(0, &[pinned(1)]), COMPLETE] {
         apply(1, step).unwrap();
@@ -80,22 +80,22 @@ fn pin_stays_until_its_replacement_is_complete() {
     assert_eq!(apply(3, COMPLETE), Ok(vec![(3, PinPhase::Complete)]));
     assert_eq!(apply(3, Change::Fail(Default::default())), Err(PinRefusal::Obsolete));
     assert_eq!(apply(3, Change::Remove(v1::PinMark {})), Ok(vec![]));
-    assert_eq!(records.fingerprint(), 0);
+    assert_eq!(rows.fingerprint(), 0);
 }
 
 #[test]
 fn pin_that_is_purged_while_it_is_built_does_not_complete() {
-    let mut records = PinRows::default();
+    let mut rows = PinRows::default();
     for step in [begin(7, 0), page(0, &[pinned(1)]), Change::Purged(v1::PinMark {})] {
-        records.apply(1, &change(1, step)).unwrap();
+        rows.apply(1, &change(1, step)).unwrap();
     }
-    assert_eq!(records.apply(2, &change(1, COMPLETE)).unwrap_err(), PinRefusal::Purged);
+    assert_eq!(rows.apply(2, &change(1, COMPLETE)).unwrap_err(), PinRefusal::Purged);
 }
 
 #[test]
 fn quota_counts_copies_reservations_and_unexpected_bytes() {
-    let mut records = PinRows::default();
-    let mut apply = |serial, step| records.apply(serial, &change(serial, step)).map(drop);
+    let mut rows = PinRows::default();
+    let mut apply = |serial, step| rows.apply(serial, &change(serial, step)).map(drop);
     apply(1, begin(1, 400)).unwrap();
     let refusal = apply(2, begin(2, 101)).unwrap_err();
     let expected = PinRefusal::Quota { needed_bytes: 202, free_bytes: 200, quota_bytes: 1_000 };
@@ -109,10 +109,10 @@ fn quota_counts_copies_reservations_and_unexpected_bytes() {
 
 #[test]
 fn objects_of_all_pins_are_bounded() {
-    let mut records = PinRows::default();
-    records.insert(PinRow { serial: 1, objects: PINNED_OBJECTS_MAX, ..PinRow::default() });
-    records.apply(2, &change(2, begin(2, 0))).unwrap();
-    let refused = records.apply(3, &change(2, page(0, &[pinned(1)])));
+    let mut rows = PinRows::default();
+    rows.insert(PinRow { serial: 1, objects: PINNED_OBJECTS_MAX, ..PinRow::default() });
+    rows.apply(2, &change(2, begin(2, 0))).unwrap();
+    let refused = rows.apply(3, &change(2, page(0, &[pinned(1)])));
     assert_eq!(refused.unwrap_err(), PinRefusal::TooManyObjects);
 }
 
@@ -170,7 +170,7 @@ fn only_a_consistent_mirror_reports_objects_as_unpinned() {
     assert!(!mirror.is_unpinned(&key, object), "the node has just started");
     mirror_pin(&mut mirror, PinRow { serial: 1, ..PinRow::default() }, &[pinned(1)]);
     assert!(!mirror.finish_update(0));
-    assert!(mirror.finish_update(mirror.records().fingerprint()));
+    assert!(mirror.finish_update(mirror.rows().fingerprint()));
     assert!(!mirror.is_unpinned(&key, object));
     mirror.retain(&BTreeSet::new());
     assert!(!mirror.is_unpinned(&key, object), "another pin of the object may follow");

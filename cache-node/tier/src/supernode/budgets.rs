@@ -1,6 +1,6 @@
 //! Leases shares of origin budgets while this super-node is the leader. [`crate::budget`] has the rules.
 //!
-//! Invariants: nothing is written to the log, and the record of one term is never used in another.
+//! Invariants: nothing is written to the log, and the ledger of one term is never used in another.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ const BUDGET_NAME_BYTES_MAX: usize = NAME_BYTES_MAX + 1 + ADDRESS_BYTES_MAX;
 /// The latest term in which this super-node was the leader, and that term's budgets.
 pub(super) type Budgets = Mutex<Option<(u64, BudgetHome)>>;
 
-/// Starts a new record as soon as this super-node is elected, so that the record has settled by the time
+/// Starts a new ledger as soon as this super-node is elected, so that the ledger has settled by the time
 /// a budget is first used.
 pub(super) async fn run(node: Arc<SuperNode>) {
     let mut view = node.view();
@@ -33,7 +33,7 @@ pub(super) async fn run(node: Arc<SuperNode>) {
 }
 
 impl SuperNode {
-    /// Makes sure that the record is the current term's. Returns the term if this is the leader.
+    /// Makes sure that the ledger is the current term's. Returns the term if this is the leader.
     fn begin_budget_term(&self) -> Option<u64> {
         let mut budgets = self.budgets.lock();
         let state = self.raft.state();

@@ -23,8 +23,8 @@ const CACHED_CHANGES_MAX: usize = 64;
 /// An encoded change.
 #[derive(Clone, Debug)]
 pub(super) struct EncodedChange {
-    /// One message per part.
-    pub(super) parts: Arc<[Bytes]>,
+    /// One message per piece.
+    pub(super) pieces: Arc<[Bytes]>,
     /// The position that the member knows afterwards.
     pub(super) position: u64,
 }
@@ -77,27 +77,27 @@ pub(super) fn encode(since: &MembersSince, tier: &TierState) -> EncodedChange {
         ..Default::default()
     };
     let with = |up: bool| since.states.iter().filter(move |(_, is)| *is == up);
-    let mut part = v1::ViewChange {
+    let mut piece = v1::ViewChange {
         from_scratch: since.from_scratch,
         up: with(true).map(|(id, _)| id.0).collect(),
         down: with(false).map(|(id, _)| id.0).collect(),
         removed: since.removed.iter().map(|id| id.0).collect(),
         ..begin.clone()
     };
-    let mut parts = Vec::new();
+    let mut pieces = Vec::new();
     let mut bytes = 0;
     for member in &since.members {
         let member = v1::Member::from(&**member);
         bytes += member.encoded_len();
         if bytes > VIEW_PIECE_BYTES_MAX {
             bytes = member.encoded_len();
-            parts.push(std::mem::replace(&mut part, begin.clone()).encode_to_vec().into());
+            pieces.push(std::mem::replace(&mut piece, begin.clone()).encode_to_vec().into());
         }
-        part.members.push(member);
+        piece.members.push(member);
     }
-    part.continues = false;
-    parts.push(part.encode_to_vec().into());
-    EncodedChange { parts: parts.into(), position: since.position }
+    piece.continues = false;
+    pieces.push(piece.encode_to_vec().into());
+    EncodedChange { pieces: pieces.into(), position: since.position }
 }
 
 #[cfg(test)]
@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_largest_cluster_is_sent_in_parts() {
+    fn the_largest_cluster_is_sent_in_pieces() {
         let long = |id: u64| Member {
             cluster_address: "a".repeat(ADDRESS_BYTES_MAX),
             edge_address: "e".repeat(ADDRESS_BYTES_MAX),
@@ -126,14 +126,14 @@ mod tests {
             ..Default::default()
         };
         let change = encode(&since, &TierState::default());
-        assert!((4..=VIEW_PIECES_MAX).contains(&change.parts.len()));
+        assert!((4..=VIEW_PIECES_MAX).contains(&change.pieces.len()));
         let mut changes = ViewChanges::default();
         let mut view = ClusterView::default();
-        for (at, part) in change.parts.iter().enumerate() {
-            assert!(part.len() < 2 * VIEW_PIECE_BYTES_MAX, "{}", part.len());
-            let part = v1::ViewChange::decode(part.clone()).unwrap();
-            let taken = changes.add_part(&view, part).unwrap();
-            assert_eq!(taken.is_some(), at + 1 == change.parts.len());
+        for (at, piece) in change.pieces.iter().enumerate() {
+            assert!(piece.len() < 2 * VIEW_PIECE_BYTES_MAX, "{}", piece.len());
+            let piece = v1::ViewChange::decode(piece.clone()).unwrap();
+            let taken = changes.add_piece(&view, piece).unwrap();
+            assert_eq!(taken.is_some(), at + 1 == change.pieces.len());
             view = taken.unwrap_or(view);
         }
         assert_eq!((view.members.len(), changes.position()), (MEMBERS_MAX, 9));
@@ -143,7 +143,7 @@ mod tests {
     #[test]
     fn change_is_encoded_once_per_known_position() {
         let cache = ChangeCache::default();
-        let change = |position| EncodedChange { parts: Arc::default(), position };
+        let change = |position| EncodedChange { pieces: Arc::default(), position };
         assert_eq!(cache.get(5, |_| change(7)).position, 7);
         assert_eq!(cache.get(5, |_| change(8)).position, 7);
         assert_eq!(cache.get(6, |_| change(8)).position, 8);

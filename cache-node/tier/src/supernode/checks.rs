@@ -164,9 +164,9 @@ mod tests {
         assert_eq!(split_announcement(one).unwrap().len(), 1);
         let large =
             v1::AnnounceRequest { partial: vec![partial(BITMAP_BYTES_MAX); 70], ..announcement() };
-        let cut = split_announcement(large).unwrap();
-        assert_eq!(cut.iter().map(|c| c.partial.len()).collect::<Vec<_>>(), [31, 31, 8]);
-        assert!(cut.iter().all(|command| command.node_id == 3));
+        let commands = split_announcement(large).unwrap();
+        assert_eq!(commands.iter().map(|c| c.partial.len()).collect::<Vec<_>>(), [31, 31, 8]);
+        assert!(commands.iter().all(|command| command.node_id == 3));
         assert!(split_announcement(v1::AnnounceRequest::default()).unwrap().is_empty());
     }
 

@@ -1,11 +1,11 @@
-//! On the leader: removes obsolete records from the index in small steps. Members that have been
+//! On the leader: removes obsolete rows from the index in small steps. Members that have been
 //! down for a long time lose their holdings; the holdings of void slots (those of removed nodes)
 //! are removed, and then the slots are freed; heads that have no holders or are covered by a fence
 //! are removed, except those of pins.
 //!
-//! Invariants: the leader only proposes, and each replica checks the records again when it applies
+//! Invariants: the leader only proposes, and each replica checks the rows again when it applies
 //! the command; a slot is freed only after a full pass over the holdings has removed all of its
-//! records, and nothing can be added to a void slot meanwhile. A new leader starts over.
+//! rows, and nothing can be added to a void slot meanwhile. A new leader starts over.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ use crate::fences::SweepPace;
 use crate::witnesses::has_earlier_release;
 use crate::{as_ms, gauge, ms};
 
-/// Most holder records that are read at once.
+/// Most holder rows that are read at once.
 const HOLDERS_PER_SCAN: usize = 128 * 1024;
 /// Most heads that are read at once, each with its holders.
 const HEADS_PER_SCAN: usize = 4 * 1024;
@@ -33,7 +33,7 @@ const SCANS_PER_ROUND_MAX: usize = 64;
 /// Most members whose holdings expire at once. The others follow in the next round.
 const EXPIRED_MAX: usize = 256;
 
-/// Periodically removes obsolete records.
+/// Periodically removes obsolete rows.
 pub(super) async fn run(node: Arc<SuperNode>) {
     let mut clearing = IndexCleanup::default();
     loop {
@@ -96,7 +96,7 @@ impl IndexCleanup {
             &mut self.down,
             now_ms,
             node.timing.keep_holdings_ms(),
-            &node.index.records(),
+            &node.index.member_entries(),
         );
         let due = due.into_iter().filter(|down| node.index.has_slot(NodeId(down.node_id)));
         let expired: Vec<_> = due.take(EXPIRED_MAX).collect();
@@ -206,8 +206,8 @@ fn build_clear_commands(voids: &[VoidSlot], partial: bool, found: RefsBySlot) ->
         for refs in refs.chunks(ANNOUNCE_CHANGES_MAX * OBJECT_REF_BYTES) {
             let mut holdings =
                 v1::VoidHoldings { slot: Some((*void).into()), ..Default::default() };
-            let part = if partial { &mut holdings.partial } else { &mut holdings.complete };
-            *part = bytes::Bytes::copy_from_slice(refs);
+            let encoded = if partial { &mut holdings.partial } else { &mut holdings.complete };
+            *encoded = bytes::Bytes::copy_from_slice(refs);
             clears.push(v1::Clear { holdings: vec![holdings], ..Default::default() });
         }
     }
@@ -219,10 +219,10 @@ fn find_expired(
     down: &mut Since<(NodeId, u64)>,
     now_ms: u64,
     keep_ms: u64,
-    records: &[MemberEntry],
+    entries: &[MemberEntry],
 ) -> Vec<v1::MemberDown> {
-    let now_down = records.iter().filter(|record| !record.member.up);
-    down.update(now_ms, now_down.map(|record| (record.member.id, record.session_id)));
+    let now_down = entries.iter().filter(|entry| !entry.member.up);
+    down.update(now_ms, now_down.map(|entry| (entry.member.id, entry.session_id)));
     let expired = down.lasting(now_ms, keep_ms);
     expired.map(|&(id, session_id)| v1::MemberDown { node_id: id.0, session_id }).collect()
 }
@@ -233,7 +233,7 @@ mod tests {
 
     use super::*;
 
-    fn record(id: u64, session_id: u64, up: bool) -> MemberEntry {
+    fn entry(id: u64, session_id: u64, up: bool) -> MemberEntry {
         let member = Member { up, ..Member::node(NodeId(id), format!("n{id}")) };
         MemberEntry { member: member.into(), session_id, super_node: NodeId(1), position: 1 }
     }
@@ -241,20 +241,20 @@ mod tests {
     #[test]
     fn members_expire_when_they_are_down_for_long() {
         let mut down = Since::default();
-        let mut due = |now_ms, records: &[MemberEntry]| {
-            let due = find_expired(&mut down, now_ms, 600, records);
+        let mut due = |now_ms, entries: &[MemberEntry]| {
+            let due = find_expired(&mut down, now_ms, 600, entries);
             due.iter().map(|down| down.node_id).collect::<Vec<_>>()
         };
-        assert_eq!(due(0, &[record(1, 7, false), record(2, 7, true)]), [0; 0]);
-        assert_eq!(due(599, &[record(1, 7, false), record(2, 7, false)]), [0; 0]);
-        assert_eq!(due(600, &[record(1, 7, false), record(2, 7, false)]), [1]);
+        assert_eq!(due(0, &[entry(1, 7, false), entry(2, 7, true)]), [0; 0]);
+        assert_eq!(due(599, &[entry(1, 7, false), entry(2, 7, false)]), [0; 0]);
+        assert_eq!(due(600, &[entry(1, 7, false), entry(2, 7, false)]), [1]);
         assert_eq!(
-            due(700, &[record(1, 8, false), record(2, 7, true)]),
+            due(700, &[entry(1, 8, false), entry(2, 7, true)]),
             [0; 0],
             "it came back in between"
         );
-        assert_eq!(due(1_250, &[record(1, 8, false), record(2, 7, false)]), [0; 0]);
-        assert_eq!(due(1_300, &[record(1, 8, false), record(2, 7, false)]), [1]);
+        assert_eq!(due(1_250, &[entry(1, 8, false), entry(2, 7, false)]), [0; 0]);
+        assert_eq!(due(1_300, &[entry(1, 8, false), entry(2, 7, false)]), [1]);
     }
 
     #[test]

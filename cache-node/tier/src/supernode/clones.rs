@@ -29,13 +29,13 @@ pub(super) fn read_instance(hello: &v1::Hello) -> u64 {
     }
 }
 
-/// PURE. Whether the member of `record` may be a different process from the sender of `hello`.
+/// PURE. Whether the member of `entry` may be a different process from the sender of `hello`.
 /// After the loss of a super-node thousands of nodes open new sessions, and those must not cost an
 /// extra call each.
-fn may_be_another_process(record: &MemberEntry, info: &v1::NodeInfo, hello: &v1::Hello) -> bool {
-    let has_moved = record.member.cluster_address != info.cluster_address;
-    let continues = record.session_id == hello.last_session_id;
-    has_moved || record.member.up && hello.instance != 0 && !continues
+fn may_be_another_process(entry: &MemberEntry, info: &v1::NodeInfo, hello: &v1::Hello) -> bool {
+    let has_moved = entry.member.cluster_address != info.cluster_address;
+    let continues = entry.session_id == hello.last_session_id;
+    has_moved || entry.member.up && hello.instance != 0 && !continues
 }
 
 /// Checks that no other process runs under the name in `hello`.
@@ -47,11 +47,11 @@ pub(super) async fn check_hello(
     hello: &v1::Hello,
 ) -> Result<(), RpcError> {
     let Some(info) = &hello.node else { return Ok(()) };
-    let record = env.index().members_snapshot().find_named(&info.name).cloned();
-    let Some(record) = record.filter(|record| may_be_another_process(record, info, hello)) else {
+    let entry = env.index().members_snapshot().find_named(&info.name).cloned();
+    let Some(entry) = entry.filter(|entry| may_be_another_process(entry, info, hello)) else {
         return Ok(());
     };
-    check_running(&record.member, env.identify(&record.member).await, hello.instance)
+    check_running(&entry.member, env.identify(&entry.member).await, hello.instance)
 }
 
 /// Checks that no other process runs under the name of a starting super-node. This must happen
@@ -111,10 +111,10 @@ mod tests {
     fn member_is_probed_only_if_it_does_not_resume_its_session() {
         let needs_probe = |up, address, last_session_id| {
             let known = member("here:1", up).into();
-            let record =
+            let entry =
                 MemberEntry { member: known, session_id: 7, super_node: NodeId(9), position: 1 };
             let hello = v1::Hello { instance: 5, last_session_id, ..Default::default() };
-            may_be_another_process(&record, &(&member(address, true)).into(), &hello)
+            may_be_another_process(&entry, &(&member(address, true)).into(), &hello)
         };
         assert!(!needs_probe(true, "here:1", 7) && !needs_probe(false, "here:1", 0));
         assert!(needs_probe(true, "here:1", 0), "a clone may advertise the original's address");

@@ -84,7 +84,9 @@ pub(super) fn find_holders(
 fn add_members(index: &Index, holders: Vec<(NodeId, Holding)>) -> Vec<LiveHolder> {
     holders
         .into_iter()
-        .filter_map(|(id, holding)| Some(LiveHolder { member: index.record(id)?.member, holding }))
+        .filter_map(|(id, holding)| {
+            Some(LiveHolder { member: index.member_entry(id)?.member, holding })
+        })
         .collect()
 }
 

@@ -4,7 +4,7 @@
 //! | file | purpose |
 //! |---|---|
 //! | `mod` | starts and stops a super-node |
-//! | `node` | the state that its parts share |
+//! | `node` | the state that its components share |
 //! | `service` | the service that nodes and other super-nodes call |
 //! | `raft` | consensus: one log, applied by each super-node to its index |
 //! | `index` | the replicated state machine |

@@ -37,18 +37,18 @@ pub(super) fn find_lost(
     silent: &mut SilentSuperNodes,
 ) -> Vec<v1::MemberDown> {
     let now_ms = env.now_ms();
-    let records = env.index().records();
+    let entries = env.index().member_entries();
     let retired = env.index().retired();
     env.leases(|now_ms, leases| leases.sweep(now_ms));
     env.ledger(|ledger| ledger.sweep(now_ms));
-    env.absences(|absences| absences.update(now_ms, &records, &retired));
+    env.absences(|absences| absences.update(now_ms, &entries, &retired));
     let mut lost = find_expired_sessions(env, now_ms);
     if now_ms >= env.timing().trust_ms() {
-        lost.extend(records.iter().filter(|record| is_orphan(env, record)).map(MemberEntry::down));
+        lost.extend(entries.iter().filter(|entry| is_orphan(env, entry)).map(MemberEntry::down));
     }
     if env.is_leader() {
         let lease_ms = env.timing().lease_ms();
-        lost.extend(find_silent(silent, now_ms, lease_ms, env.me(), &records, |id| {
+        lost.extend(find_silent(silent, now_ms, lease_ms, env.me(), &entries, |id| {
             env.is_responsive(id)
         }));
     } else {
@@ -63,9 +63,9 @@ pub(super) fn find_lost(
 fn find_expired_sessions(env: &impl SuperNodeEnv, now_ms: u64) -> Vec<v1::MemberDown> {
     let mut lost = Vec::new();
     for (node, session_id) in env.ledger(|ledger| ledger.expired_sessions(now_ms)) {
-        let record = env.index().record(node);
-        match record.filter(|r| r.member.up && r.session_id == session_id) {
-            Some(record) => lost.push(record.down()),
+        let entry = env.index().member_entry(node);
+        match entry.filter(|r| r.member.up && r.session_id == session_id) {
+            Some(entry) => lost.push(entry.down()),
             None => env.ledger(|ledger| ledger.release(session_id)),
         }
     }
@@ -74,21 +74,21 @@ fn find_expired_sessions(env: &impl SuperNodeEnv, now_ms: u64) -> Vec<v1::Member
 
 /// Whether the member had its session with an earlier process of this super-node and has not
 /// reconnected since.
-fn is_orphan(env: &impl SuperNodeEnv, record: &MemberEntry) -> bool {
-    let ours = record.member.role == Role::Node && record.super_node == env.me();
-    record.member.up && ours && !env.ledger(|ledger| ledger.contains(record.session_id))
+fn is_orphan(env: &impl SuperNodeEnv, entry: &MemberEntry) -> bool {
+    let ours = entry.member.role == Role::Node && entry.super_node == env.me();
+    entry.member.up && ours && !env.ledger(|ledger| ledger.contains(entry.session_id))
 }
 
 impl SuperNode {
-    /// Returns the record of a node that is down, linearizably.
+    /// Returns the entry of a node that is down, linearizably.
     ///
     /// # Errors
     /// `Invalid` unless a node of this name is down; `Retry` when the tier cannot be read in time.
     pub async fn find_down_node(&self, name: &str) -> Result<MemberEntry, RpcError> {
         self.read_barrier(RPC_DEADLINE_MS).await?;
-        let record = self.index.members_snapshot().find_named(name).cloned();
-        let record = record.or_else(|| self.find_forgotten_witness(name));
-        record.filter(|it| it.member.role == Role::Node && !it.member.up).ok_or_else(|| {
+        let entry = self.index.members_snapshot().find_named(name).cloned();
+        let entry = entry.or_else(|| self.find_forgotten_witness(name));
+        entry.filter(|it| it.member.role == Role::Node && !it.member.up).ok_or_else(|| {
             RpcError::invalid(format!("no node {name:?} is down"))
                 .with_remedy("`shoal status` lists the nodes")
         })
@@ -123,17 +123,17 @@ impl SuperNode {
 
     /// Records that a node that is down will not return, as if it had drained. Keepers then replace its
     /// pinned copies at once, and purges no longer need its confirmation.
-    /// If it returns nevertheless, its session replaces this record.
+    /// If it returns nevertheless, its session replaces this entry.
     ///
     /// # Errors
     /// Those of [`SuperNode::find_down_node`]. After any other, the change may still take effect.
     pub async fn declare_lost(&self, name: &str) -> Result<(), RpcError> {
-        let record = self.find_down_node(name).await?;
+        let entry = self.find_down_node(name).await?;
         // Two commands that earlier releases apply too.
-        let node = Some(v1::NodeInfo { draining: true, ..(&*record.member).into() });
-        let put = v1::PutMember { node, session_id: record.session_id, super_node_id: self.me().0 };
+        let node = Some(v1::NodeInfo { draining: true, ..(&*entry.member).into() });
+        let put = v1::PutMember { node, session_id: entry.session_id, super_node_id: self.me().0 };
         self.submit(Command::PutMember(put)).await?;
-        self.submit(Command::MemberDown(record.down())).await.map(drop)
+        self.submit(Command::MemberDown(entry.down())).await.map(drop)
     }
 }
 
@@ -141,8 +141,10 @@ async fn declare_down(node: &SuperNode, down: v1::MemberDown) {
     match node.submit(Command::MemberDown(down)).await {
         Ok(outcome) if !outcome.reply.refused => {
             let id = NodeId(down.node_id);
-            let name =
-                node.index.record(id).map_or_else(|| id.to_string(), |it| it.member.name.clone());
+            let name = node
+                .index
+                .member_entry(id)
+                .map_or_else(|| id.to_string(), |it| it.member.name.clone());
             tracing::info!(node = name, "member {name:?} is down: its lease ran out");
         }
         Ok(_) => {}

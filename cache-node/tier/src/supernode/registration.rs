@@ -50,9 +50,9 @@ pub(super) async fn renew(env: &impl SuperNodeEnv) -> Result<(), RpcError> {
 
 /// Whether the index lists this process as a member.
 pub(super) fn is_registered(env: &impl SuperNodeEnv) -> bool {
-    let record = env.index().record(env.me());
-    record.is_some_and(|record| {
-        let same = v1::NodeInfo::from(&*record.member) == *env.info();
-        same && record.member.up && record.session_id == env.incarnation()
+    let entry = env.index().member_entry(env.me());
+    entry.is_some_and(|entry| {
+        let same = v1::NodeInfo::from(&*entry.member) == *env.info();
+        same && entry.member.up && entry.session_id == env.incarnation()
     })
 }

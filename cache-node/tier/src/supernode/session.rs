@@ -276,7 +276,8 @@ async fn serve(
             announce_all
         };
         if !fingerprint.is_empty() {
-            let since_position = node.index.record(opened.node).map_or(0, |record| record.position);
+            let since_position =
+                node.index.member_entry(opened.node).map_or(0, |entry| entry.position);
             let secret = v1::SecretInUse { fingerprint, name: info.name.clone(), since_position };
             node.sessions.with_open(|open| open.entry(id).or_default().secret = Some(secret));
         }

@@ -133,8 +133,8 @@ impl<'a, E: SuperNodeEnv, O: Outbox> SessionSender<'a, E, O> {
 
     async fn send_change(&mut self, change: EncodedChange) -> Result<(), RpcError> {
         self.members_position = self.members_position.max(Some(change.position));
-        for part in change.parts.iter() {
-            self.outbox.send(Down::ViewChange(part.clone())).await?;
+        for piece in change.pieces.iter() {
+            self.outbox.send(Down::ViewChange(piece.clone())).await?;
         }
         Ok(())
     }

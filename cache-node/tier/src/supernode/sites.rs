@@ -81,10 +81,10 @@ impl SuperNode {
     }
 
     async fn wait_applied_everywhere(&self, revision: u64) -> SitesAppliedReply {
-        let records = self.index.records();
-        let others = records.iter().map(|record| &record.member);
+        let entries = self.index.member_entries();
+        let others = entries.iter().map(|entry| &entry.member);
         let others = others.filter(|m| m.role == Role::Super && m.up && m.id != self.id());
-        let queries = join_all(others.map(|other| self.query_applied(other, revision, &records)));
+        let queries = join_all(others.map(|other| self.query_applied(other, revision, &entries)));
         let (mut sum, remote_replies) =
             tokio::join!(self.sites_applied_here(revision, SITES_APPLY_MS), queries);
         for reply in remote_replies {
@@ -101,7 +101,7 @@ impl SuperNode {
         &self,
         other: &Member,
         revision: u64,
-        records: &[MemberEntry],
+        entries: &[MemberEntry],
     ) -> SitesAppliedReply {
         let query = async {
             let request = v1::SitesAppliedRequest { revision, wait_ms: SITES_APPLY_MS };
@@ -110,7 +110,7 @@ impl SuperNode {
         };
         query.await.unwrap_or_else(|error| {
             tracing::debug!(name = other.name, %error, "a super-node did not report which sites its members have applied");
-            let theirs = records.iter().filter(|record| record.super_node == other.id);
+            let theirs = entries.iter().filter(|entry| entry.super_node == other.id);
             let nodes = theirs.map(|r| &r.member).filter(|m| m.up && m.role == Role::Node);
             let waiting_for = nodes.map(|member| member.name.clone()).collect();
             SitesAppliedReply { applied_on: 0, waiting_for }

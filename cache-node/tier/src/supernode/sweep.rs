@@ -18,22 +18,22 @@ pub(super) fn find_silent(
     now_ms: u64,
     lease_ms: u64,
     me: NodeId,
-    records: &[MemberEntry],
+    entries: &[MemberEntry],
     is_responsive: impl Fn(NodeId) -> bool,
 ) -> Vec<v1::MemberDown> {
-    let up = || records.iter().filter(|record| record.member.up);
+    let up = || entries.iter().filter(|entry| entry.member.up);
     silent.update(
         now_ms,
         up().map(responsible_super_node).filter(|id| *id != me && !is_responsive(*id)),
     );
     let gone: Vec<_> = silent.lasting(now_ms, lease_ms).collect();
-    up().filter(|record| gone.contains(&&responsible_super_node(record)))
+    up().filter(|entry| gone.contains(&&responsible_super_node(entry)))
         .map(MemberEntry::down)
         .collect()
 }
 
-fn responsible_super_node(record: &MemberEntry) -> NodeId {
-    if record.member.role == Role::Super { record.member.id } else { record.super_node }
+fn responsible_super_node(entry: &MemberEntry) -> NodeId {
+    if entry.member.role == Role::Super { entry.member.id } else { entry.super_node }
 }
 
 #[cfg(test)]
@@ -42,7 +42,7 @@ mod tests {
 
     use super::*;
 
-    fn record(id: u64, role: Role, super_node: u64) -> MemberEntry {
+    fn entry(id: u64, role: Role, super_node: u64) -> MemberEntry {
         let member = Member { role, ..Member::node(NodeId(id), format!("n{id}")) };
         MemberEntry {
             member: member.into(),
@@ -58,28 +58,28 @@ mod tests {
 
     #[test]
     fn a_silent_super_node_goes_down_with_its_members() {
-        let records = [
-            record(1, Role::Super, 1),
-            record(2, Role::Super, 2),
-            record(7, Role::Node, 1),
-            record(8, Role::Node, 2),
-            record(9, Role::Node, 3),
+        let entries = [
+            entry(1, Role::Super, 1),
+            entry(2, Role::Super, 2),
+            entry(7, Role::Node, 1),
+            entry(8, Role::Node, 2),
+            entry(9, Role::Node, 3),
         ];
         let mut sweep = SilentSuperNodes::default();
         let me = NodeId(1);
         let silent = |id: NodeId| id == me;
-        assert!(find_silent(&mut sweep, 0, 6_000, me, &records, silent).is_empty());
-        assert!(find_silent(&mut sweep, 5_999, 6_000, me, &records, silent).is_empty());
-        assert_eq!(ids(&find_silent(&mut sweep, 6_000, 6_000, me, &records, silent)), [2, 8, 9]);
+        assert!(find_silent(&mut sweep, 0, 6_000, me, &entries, silent).is_empty());
+        assert!(find_silent(&mut sweep, 5_999, 6_000, me, &entries, silent).is_empty());
+        assert_eq!(ids(&find_silent(&mut sweep, 6_000, 6_000, me, &entries, silent)), [2, 8, 9]);
         let all_but = |silent: u64| move |id: NodeId| id.0 != silent;
-        assert_eq!(ids(&find_silent(&mut sweep, 6_001, 6_000, me, &records, all_but(3))), [9]);
+        assert_eq!(ids(&find_silent(&mut sweep, 6_001, 6_000, me, &entries, all_but(3))), [9]);
         assert!(
-            find_silent(&mut sweep, 6_002, 6_000, me, &records, all_but(2)).is_empty(),
+            find_silent(&mut sweep, 6_002, 6_000, me, &entries, all_but(2)).is_empty(),
             "super-node 2 responded in between"
         );
         sweep = SilentSuperNodes::default();
         assert!(
-            find_silent(&mut sweep, 20_000, 6_000, me, &records, silent).is_empty(),
+            find_silent(&mut sweep, 20_000, 6_000, me, &entries, silent).is_empty(),
             "a new leader restarts the timer"
         );
     }

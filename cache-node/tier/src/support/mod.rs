@@ -5,7 +5,7 @@
 //! definitions before they are proposed, so a new setting does not have to be listed anywhere.
 //! Release 0.1 cannot be queried, and lacks pins, so its members are refused. Their data still opens.
 //!
-//! Member records do not list the supported settings, since a new field there would make the
+//! Member entries do not list the supported settings, since a new field there would make the
 //! replicas of two versions differ. Members that are down are not checked.
 
 use std::collections::BTreeMap;

@@ -92,8 +92,8 @@ impl Realm {
         repository: &str,
     ) -> Result<(OriginUrl, String), String> {
         let url: Uri = self.url.parse().unwrap_or_default();
-        let parts = url.scheme().cloned().zip(url.authority().cloned());
-        let (scheme, authority) = parts
+        let origin = url.scheme().cloned().zip(url.authority().cloned());
+        let (scheme, authority) = origin
             .filter(|(scheme, _)| [Scheme::HTTP, Scheme::HTTPS].contains(scheme))
             .filter(|(_, authority)| !authority.as_str().contains('@'))
             .ok_or("the registry names no valid URL for tokens")?;

@@ -273,7 +273,7 @@ mod tests {
     #[test]
     fn errors_keep_their_code_and_nothing_else() {
         let secret = secret("Bearer lettersonly");
-        for (body, kind, part) in [
+        for (body, kind, phrase) in [
             ("<Error><Code>NoSuchKey</Code>lettersonly", "xml", "<Code>NoSuchKey</Code>"),
             (
                 "{\"errors\":[{\"code\":\"MANIFEST_UNKNOWN\",\"detail\":\"lettersonly\"}]}",
@@ -284,7 +284,7 @@ mod tests {
             ("[\"lettersonly\"]", "plain", "404 Not Found"),
         ] {
             let (media_type, text) = secret.rewrite_error(StatusCode::NOT_FOUND, body.as_bytes());
-            assert!(media_type.contains(kind) && text.contains(part), "{text}");
+            assert!(media_type.contains(kind) && text.contains(phrase), "{text}");
             assert!(!text.contains("lettersonly"), "{text}");
         }
     }

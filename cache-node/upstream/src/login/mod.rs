@@ -310,7 +310,7 @@ mod tests {
         let key = s3::AccessKey { id: "A".into(), secret: "b".into(), session: None };
         let now_ms = clock::unix_ms();
         let minute_ms = 60_000;
-        for (status, their_ms, region, part) in [
+        for (status, their_ms, region, phrase) in [
             (403, now_ms - 20 * minute_ms, "", "differ by 20 minutes"),
             (403, now_ms + 21 * minute_ms, "", "synchronise this node's clock"),
             (403, now_ms - 5 * minute_ms, "", ""),
@@ -327,7 +327,7 @@ mod tests {
             let found = explain_refusal(&Login::Signed(key.clone()), &site, status, &headers);
             let found = found.unwrap_or_default();
             assert!(
-                found.contains(part) && found.is_empty() == part.is_empty(),
+                found.contains(phrase) && found.is_empty() == phrase.is_empty(),
                 "{status} {found}"
             );
         }

@@ -90,9 +90,9 @@ mod tests {
 
     #[test]
     fn errors_do_not_quote_the_file() {
-        for (text, part) in [("{\n hunter2", "line 2"), ("{\"hunter2\": 1}", "auths")] {
+        for (text, phrase) in [("{\n hunter2", "line 2"), ("{\"hunter2\": 1}", "auths")] {
             let error = PullSecret::parse(text.as_bytes()).err().unwrap();
-            assert!(error.contains(part) && !error.contains("hunter2"), "{error}");
+            assert!(error.contains(phrase) && !error.contains("hunter2"), "{error}");
         }
     }
 }

@@ -145,7 +145,7 @@ mod tests {
         }
         sign(&mut head, &key, "us-east-1", "s3", &[]).await.unwrap();
         let value = head.headers()[AUTHORIZATION].to_str().unwrap();
-        let names = value.split(", ").find_map(|part| part.strip_prefix("SignedHeaders="));
+        let names = value.split(", ").find_map(|field| field.strip_prefix("SignedHeaders="));
         (head.headers().clone(), names.unwrap().to_owned())
     }
 

@@ -288,14 +288,14 @@ fn parse_login(file: &SecretFile, scheme: Scheme) -> Result<Login, String> {
         Scheme::Registry => password().map(|user| Login::Registry(Some(user))),
         Scheme::None | Scheme::Bearer => value(format!("Bearer {}", word()?)).map(Login::Fixed),
         Scheme::S3 => {
-            let mut parts = word()?.splitn(3, ':').map(str::to_owned);
-            let id = parts.next();
-            let secret = parts.next();
+            let mut fields = word()?.splitn(3, ':').map(str::to_owned);
+            let id = fields.next();
+            let secret = fields.next();
             let pair = id.zip(secret).filter(|(id, secret)| !id.is_empty() && !secret.is_empty());
             let (id, secret) = pair.ok_or(
                 "it does not hold KEY_ID:SECRET_KEY or KEY_ID:SECRET_KEY:SESSION_TOKEN".to_owned(),
             )?;
-            Ok(Login::Signed(AccessKey { id, secret, session: parts.next() }))
+            Ok(Login::Signed(AccessKey { id, secret, session: fields.next() }))
         }
     }
 }

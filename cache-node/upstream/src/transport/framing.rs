@@ -136,7 +136,7 @@ mod tests {
 
     const REQUEST: &[u8] = b"GET / HTTP/1.1\r\nhost: a\r\n\r\n";
 
-    /// Whether a response is refused, however its bytes are cut.
+    /// Whether a response is refused, however its bytes are split.
     fn refused(response: &str) -> bool {
         let found = [1, 3, response.len()].map(|piece| {
             let mut watch = FramingScanner::default();

@@ -208,7 +208,7 @@ impl TrackedConnection {
         }
     }
 
-    /// Reads all that has arrived and fits. One read of a TLS stream may return only one record.
+    /// Reads all that has arrived and fits. One read of a TLS stream may return only one TLS record.
     fn poll_read_all(
         &mut self,
         cx: &mut Context<'_>,
@@ -264,9 +264,9 @@ impl AsyncRead for TrackedConnection {
         } else if room <= bytes_max {
             ready!(Pin::new(&mut self.socket).poll_read(cx, buf))
         } else {
-            let mut part = ReadBuf::new(buf.initialize_unfilled_to(bytes_max));
-            let read = ready!(Pin::new(&mut self.socket).poll_read(cx, &mut part));
-            let count = part.filled().len();
+            let mut limited = ReadBuf::new(buf.initialize_unfilled_to(bytes_max));
+            let read = ready!(Pin::new(&mut self.socket).poll_read(cx, &mut limited));
+            let count = limited.filled().len();
             buf.advance(count);
             read
         };

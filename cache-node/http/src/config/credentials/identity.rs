@@ -49,7 +49,7 @@ mod tests {
 
     #[test]
     fn an_identity_needs_its_scheme_and_a_rule_for_readers() {
-        for (identity, scheme, more, part) in [
+        for (identity, scheme, more, phrase) in [
             ("aws", "s3", OPEN, ""),
             ("aws", "registry", OPEN, ""),
             ("google", "bearer", OPEN, ""),
@@ -64,15 +64,17 @@ mod tests {
         ] {
             let text = format!("identity = \"{identity}\"\nscheme = \"{scheme}\"\n{more}");
             match read_site(&text) {
-                Ok(site) => assert!(part.is_empty() && site.credentials.is_open_to_all(), "{text}"),
-                Err(error) => assert!(!part.is_empty() && error.contains(part), "{error}"),
+                Ok(site) => {
+                    assert!(phrase.is_empty() && site.credentials.is_open_to_all(), "{text}")
+                }
+                Err(error) => assert!(!phrase.is_empty() && error.contains(phrase), "{error}"),
             }
         }
     }
 
     #[test]
     fn a_request_with_an_identity_names_only_the_origin() {
-        for (setting, part) in [
+        for (setting, phrase) in [
             ("host_header = \"client\"", "set host_header"),
             ("origin_tls.server_name = \"other.test\"", "remove origin_tls.server_name"),
         ] {
@@ -81,7 +83,7 @@ mod tests {
                  [credentials]\nscheme = \"bearer\"\nidentity = \"google\"\n{OPEN}"
             );
             let error = Sites::new(vec![toml::from_str(&text).unwrap()]).map(drop).unwrap_err();
-            assert!(format!("{error:?}").contains(part), "{error:?}");
+            assert!(format!("{error:?}").contains(phrase), "{error:?}");
         }
     }
 
@@ -105,7 +107,7 @@ mod tests {
                 (identity, secret)
             );
         }
-        for (text, part) in [
+        for (text, phrase) in [
             ("registry_identities = { \"other.test\" = \"aws\" }".to_owned(), "say who may read"),
             (format!("{OPEN}\nregistry_identities = {{ x = \"aws\" }}"), "site's registries list"),
             (
@@ -113,7 +115,7 @@ mod tests {
                 "not in both",
             ),
         ] {
-            assert!(read_site(&text).unwrap_err().contains(part), "{text}");
+            assert!(read_site(&text).unwrap_err().contains(phrase), "{text}");
         }
     }
 }

@@ -28,8 +28,9 @@ impl AllowedPaths {
             let paths =
                 read_path_pattern(None, Some(glob.as_str())).map_err(|(value, _)| (value, FORM))?;
             let text = paths.pattern();
-            let can_match = !["//", "/./", ";", "\\"].iter().any(|part| text.contains(part))
-                && PathReadings::new(text).all(std::slice::from_ref(&paths));
+            let can_match =
+                !["//", "/./", ";", "\\"].iter().any(|sequence| text.contains(sequence))
+                    && PathReadings::new(text).all(std::slice::from_ref(&paths));
             can_match.then_some(paths).ok_or_else(|| (glob.clone(), NEVER))
         };
         globs.iter().map(read).collect::<Result<_, _>>().map(Self)

@@ -111,7 +111,7 @@ fn folder_with_other_files_is_refused() {
 }
 
 #[test]
-fn invalid_records_are_refused() {
+fn invalid_layouts_are_refused() {
     let folder = tempfile::tempdir().unwrap();
     let newer = r#"{"format":2,"cluster_id":"a","base_port":1,"super_nodes":1,"nodes":1}"#;
     for invalid in ["", "{}", newer] {

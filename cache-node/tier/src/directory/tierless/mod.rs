@@ -147,9 +147,9 @@ impl Directory {
         // As a home, this node looks into its own store.
         by_home.remove(&self.node_id());
         for (home, holdings) in by_home {
-            for part in holdings.chunks(ANNOUNCE_CHANGES_MAX) {
+            for batch in holdings.chunks(ANNOUNCE_CHANGES_MAX) {
                 let request =
-                    v1::TellRequest { node_id: self.node_id().0, holdings: part.to_vec() };
+                    v1::TellRequest { node_id: self.node_id().0, holdings: batch.to_vec() };
                 if let Err(error) = self.call_home(home, request, HomeNodeClient::tell).await {
                     tracing::debug!(%home, %error, "holdings were not announced to a home node");
                 }

@@ -1,6 +1,6 @@
 //! Keeps the known fences and witnesses in a file, and confirms them once they are there.
 //!
-//! The file is a sequence of records, each followed by its hash. Invariant: it has everything that
+//! The file is a sequence of entries, each followed by its hash. Invariant: it has everything that
 //! this node has confirmed, or it is missing or invalid. Then the next process does not vote before
 //! its first session.
 
@@ -26,33 +26,33 @@ const APPENDED_BYTES_MAX: usize = 8 << 20;
 const RETRY_PAUSE_MS: u64 = 5_000;
 
 /// PURE.
-pub(super) fn encode_record(record: &impl Message) -> Vec<u8> {
-    let mut bytes = record.encode_length_delimited_to_vec();
+pub(super) fn encode_entry(entry: &impl Message) -> Vec<u8> {
+    let mut bytes = entry.encode_length_delimited_to_vec();
     let hash = blake3::hash(&bytes);
     bytes.extend(hash.as_bytes());
     bytes
 }
 
-/// PURE. Returns `None` if any record is damaged.
-pub(super) fn decode_records<M: Message + Default>(mut file: &[u8]) -> Option<Vec<M>> {
-    let mut records = Vec::new();
+/// PURE. Returns `None` if any entry is damaged.
+pub(super) fn decode_entries<M: Message + Default>(mut file: &[u8]) -> Option<Vec<M>> {
+    let mut entries = Vec::new();
     while !file.is_empty() {
         let start = file;
-        records.push(M::decode_length_delimited(&mut file).ok()?);
+        entries.push(M::decode_length_delimited(&mut file).ok()?);
         let hash = blake3::hash(&start[..start.len() - file.len()]);
         file = file.strip_prefix(hash.as_bytes().as_slice())?;
     }
-    Some(records)
+    Some(entries)
 }
 
-/// Returns false if the record could not be written, and the file was removed instead. That works on
+/// Returns false if the entry could not be written, and the file was removed instead. That works on
 /// a full disk too.
-fn write_or_remove(path: &Path, record: &[u8], is_appended: bool) -> io::Result<bool> {
+fn write_or_remove(path: &Path, entry: &[u8], is_appended: bool) -> io::Result<bool> {
     let written = if is_appended {
         let file = OpenOptions::new().append(true).open(path);
-        file.and_then(|mut file| file.write_all(record).and_then(|()| file.sync_data()))
+        file.and_then(|mut file| file.write_all(entry).and_then(|()| file.sync_data()))
     } else {
-        files::write_atomically(path, record, files::PLAIN_MODE).map_err(io::Error::other)
+        files::write_atomically(path, entry, files::PLAIN_MODE).map_err(io::Error::other)
     };
     if written.is_err() {
         files::remove(path).map_err(io::Error::other)?;
@@ -73,7 +73,7 @@ fn replace_if_new(last: &mut (Confirmation, u64), prepared: (Confirmation, u64))
 /// What the file holds.
 #[derive(Default)]
 pub(in crate::directory) struct FenceJournal {
-    /// The last record, with the last list of witnesses; `None` if there is no valid file.
+    /// The last entry, with the last list of witnesses; `None` if there is no valid file.
     last: Option<KnownPurges>,
     appended_bytes: usize,
 }
@@ -83,13 +83,13 @@ impl Directory {
     pub(in crate::directory) fn open_journal(&self) -> FenceJournal {
         let path = self.config.followed.sibling(FILE);
         let file = path.and_then(|path| std::fs::read(path).ok()).unwrap_or_default();
-        let mut saved = decode_records(&file).unwrap_or_else(|| {
+        let mut saved = decode_entries(&file).unwrap_or_else(|| {
             tracing::warn!(file = FILE, "ignoring a damaged list of purges in the data directory");
             Vec::new()
         });
         let mut state = self.witness.state.lock();
         self.apply_fences(&state.restore(&saved));
-        let witnesses = saved.iter().rev().find_map(|record| record.witnesses.clone());
+        let witnesses = saved.iter().rev().find_map(|entry| entry.witnesses.clone());
         let last = if state.prepare_confirmation().is_some() { saved.pop() } else { None };
         let last = last.map(|last| KnownPurges { fences: Vec::new(), witnesses, ..last });
         FenceJournal { last, appended_bytes: file.len() }
@@ -126,7 +126,7 @@ impl Directory {
 
     /// Returns what may be confirmed, and when.
     async fn save_fences(&self, journal: &mut FenceJournal) -> Option<(Confirmation, u64)> {
-        let (prepared, mut record, is_appended) = {
+        let (prepared, mut entry, is_appended) = {
             let state = self.witness.state.lock();
             let prepared = state.prepare_confirmation()?;
             let news = state.describe_after(journal.last.as_ref().map_or(0, |last| last.position));
@@ -142,11 +142,11 @@ impl Directory {
             }
         };
         // The list is many times larger than a fence, so it is not repeated.
-        let witnesses = record.witnesses.clone();
+        let witnesses = entry.witnesses.clone();
         if is_appended && journal.last.as_ref().is_some_and(|last| last.witnesses == witnesses) {
-            record.witnesses = None;
+            entry.witnesses = None;
         }
-        let bytes = encode_record(&record);
+        let bytes = encode_entry(&entry);
         journal.last = None;
         journal.appended_bytes = if is_appended { journal.appended_bytes + bytes.len() } else { 0 };
         let path = self.config.followed.sibling(FILE);
@@ -154,7 +154,7 @@ impl Directory {
             move || path.map_or(Ok(true), |path| write_or_remove(&path, &bytes, is_appended));
         // The store reports a disk that refuses writes.
         if tasks::blocking(FILE, write).await.ok()?.ok()? {
-            journal.last = Some(KnownPurges { fences: Vec::new(), witnesses, ..record });
+            journal.last = Some(KnownPurges { fences: Vec::new(), witnesses, ..entry });
             // The next call finds no change, and updates `is_listed`.
             self.witness.state_changed.notify_one();
         }
@@ -168,13 +168,13 @@ mod tests {
 
     #[test]
     fn a_file_with_any_damaged_byte_is_invalid() {
-        let records = [7, 9].map(|position| KnownPurges { position, ..Default::default() });
-        let file = records.each_ref().map(encode_record).concat();
-        assert_eq!(decode_records(&file), Some(records.to_vec()));
+        let entries = [7, 9].map(|position| KnownPurges { position, ..Default::default() });
+        let file = entries.each_ref().map(encode_entry).concat();
+        assert_eq!(decode_entries(&file), Some(entries.to_vec()));
         for at in 0..file.len() {
             let mut damaged = file.clone();
             damaged[at] ^= 1;
-            assert_eq!(decode_records::<KnownPurges>(&damaged), None, "byte {at}");
+            assert_eq!(decode_entries::<KnownPurges>(&damaged), None, "byte {at}");
         }
     }
 

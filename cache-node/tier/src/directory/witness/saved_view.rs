@@ -10,7 +10,7 @@ use shoal_proto::limits::MEMBERS_MAX;
 use shoal_proto::wire::v1;
 
 use super::super::Directory;
-use super::journal::{decode_records, encode_record};
+use super::journal::{decode_entries, encode_entry};
 use crate::ms;
 
 /// The file in the data directory.
@@ -29,8 +29,8 @@ impl Directory {
             let members = views.borrow_and_update().members.clone();
             if members != saved.members {
                 saved.members = members;
-                let record = encode_record(&v1::View::from(&saved));
-                let write = move || files::write_atomically(&path, &record, files::PLAIN_MODE);
+                let entry = encode_entry(&v1::View::from(&saved));
+                let write = move || files::write_atomically(&path, &entry, files::PLAIN_MODE);
                 // The store reports a disk that refuses writes.
                 drop(tasks::blocking(FILE, write).await);
                 tokio::time::sleep(ms(PAUSE_MS_PER_MEMBER * saved.members.len() as u64)).await;
@@ -44,7 +44,7 @@ impl Directory {
     /// Continues with the members that an earlier process has saved, unless a session has sent a view.
     pub(in crate::directory) async fn restore_view(&self) {
         let Some(path) = self.config.followed.sibling(FILE) else { return };
-        let read = move || decode_records::<v1::View>(&std::fs::read(path).ok()?)?.pop();
+        let read = move || decode_entries::<v1::View>(&std::fs::read(path).ok()?)?.pop();
         if self.view().members.is_empty()
             && let Ok(Some(saved)) = tasks::blocking(FILE, read).await
             && let Ok(view) = ClusterView::try_from(saved)

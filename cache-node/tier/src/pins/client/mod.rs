@@ -31,7 +31,7 @@ use crate::pins::copies::{describe_candidates, select_targets};
 use crate::pins::decode_page;
 use crate::pins::mirror::{PinMirror, PinnedMatch};
 
-/// Most reads of rows in one update: enough to read two records per pin twice.
+/// Most reads of rows in one update: enough to read two rows per pin twice.
 const UPDATE_READS_MAX: usize = 4 * PINS_MAX / PIN_ROWS_PER_READ_MAX + 8;
 /// Most nodes that are asked for an object whose holders the index does not name.
 const GUESSED_KEEPERS_MAX: usize = 16;
@@ -44,7 +44,7 @@ pub(crate) struct KnownPins {
     has_rows: AtomicBool,
     /// The fingerprint in the last reply to a heartbeat.
     index_fingerprint: AtomicU64,
-    /// The position and serial of the last record that was read. Locked during an update.
+    /// The position and serial of the last row that was read. Locked during an update.
     cursor: tokio::sync::Mutex<(u64, u64)>,
     /// Per protected object that a purge has removed, the position of that purge. An entry stays
     /// until the index has marked the pins of the object as purged.
@@ -64,7 +64,7 @@ impl KnownPins {
     /// Loads the mirror that an earlier process has saved. It reflected all purges up to `position`.
     pub(crate) fn open(path: Option<PathBuf>, position: u64) -> Self {
         let (mirror, file) = PinsFile::open(path);
-        let has_rows = mirror.records().iter().next().is_some();
+        let has_rows = mirror.rows().iter().next().is_some();
         Self {
             has_rows: has_rows.into(),
             checked_position: if has_rows { position } else { 0 }.into(),
@@ -173,14 +173,14 @@ impl Directory {
 
     /// Identifies the state of the mirror; 0 without pins.
     pub fn pins_fingerprint(&self) -> u64 {
-        self.read_pins(|pins| pins.records().fingerprint())
+        self.read_pins(|pins| pins.rows().fingerprint())
     }
 
     /// Whether a site has a complete pin.
     pub fn has_site_pins(&self, site: &str) -> bool {
         let complete = v1::PinPhase::Complete;
         self.read_pins(|pins| {
-            pins.records().iter().any(|pin| pin.phase() == complete && pin.site == site)
+            pins.rows().iter().any(|pin| pin.phase() == complete && pin.site == site)
         })
     }
 
@@ -247,17 +247,17 @@ impl Directory {
             let (after_position, after_serial) = *cursor;
             let request =
                 v1::ListPinsRequest { node_id, after_position, after_serial, wants_serials };
-            let v1::ListPinsReply { records, has_more, fingerprint, serials, history } =
+            let v1::ListPinsReply { rows, has_more, fingerprint, serials, history } =
                 self.list_pins(&request).await?;
             self.follow_index(history)?;
-            self.fetch_pin_pages(&records).await?;
-            *cursor = records.last().map_or(*cursor, |last| (last.position, last.serial));
+            self.fetch_pin_pages(&rows).await?;
+            *cursor = rows.last().map_or(*cursor, |last| (last.position, last.serial));
             let mut mirror = self.pins.mirror.write();
-            records.into_iter().for_each(|pin_row| mirror.put_row(pin_row));
+            rows.into_iter().for_each(|pin_row| mirror.put_row(pin_row));
             if wants_serials && !has_more {
                 mirror.retain(&serials.into_iter().collect());
             }
-            let has_rows = mirror.records().iter().next().is_some();
+            let has_rows = mirror.rows().iter().next().is_some();
             self.pins.has_rows.store(has_rows, Ordering::Relaxed);
             if has_more {
                 continue;
@@ -280,16 +280,16 @@ impl Directory {
     /// When no super-node answers in time.
     pub async fn read_indexed_pins(&self) -> Result<Vec<v1::PinRow>, RpcError> {
         let mut request = v1::ListPinsRequest { node_id: self.node_id().0, ..Default::default() };
-        let mut records = HashMap::new();
+        let mut rows = HashMap::new();
         for _ in 0..UPDATE_READS_MAX {
             let reply = self.list_pins(&request).await?;
-            if let Some(last) = reply.records.last() {
+            if let Some(last) = reply.rows.last() {
                 request.after_position = last.position;
                 request.after_serial = last.serial;
             }
-            records.extend(reply.records.into_iter().map(|pin_row| (pin_row.serial, pin_row)));
+            rows.extend(reply.rows.into_iter().map(|pin_row| (pin_row.serial, pin_row)));
             if !reply.has_more {
-                return Ok(records.into_values().collect());
+                return Ok(rows.into_values().collect());
             }
         }
         Err(RpcError::retry("the pins change faster than this node can read them"))
@@ -302,10 +302,10 @@ impl Directory {
         self.call(&self.any_key(), read_deadline(), request, SuperNodeClient::list_pins).await
     }
 
-    /// Adds the pages of `records` that the mirror lacks.
-    async fn fetch_pin_pages(&self, records: &[v1::PinRow]) -> Result<(), RpcError> {
+    /// Adds the pages of `rows` that the mirror lacks.
+    async fn fetch_pin_pages(&self, rows: &[v1::PinRow]) -> Result<(), RpcError> {
         let mut missing = Vec::new();
-        for v1::PinRow { serial, pages, .. } in records {
+        for v1::PinRow { serial, pages, .. } in rows {
             let known = self.read_pins(|pins| pins.count_pages(*serial));
             let page = |number| v1::PinPage { serial: *serial, number, ..Default::default() };
             missing.extend((known..*pages).map(page));

@@ -34,7 +34,7 @@ impl Directory {
         }
         let mut announced = self.pins.announced_digest.lock().await;
         let are_purged = |pins: &PinMirror| {
-            serials.iter().all(|serial| pins.records().get(*serial).is_some_and(|it| it.is_purged))
+            serials.iter().all(|serial| pins.rows().get(*serial).is_some_and(|it| it.is_purged))
         };
         if !self.read_pins(are_purged) {
             self.update_pins().await?;

@@ -58,7 +58,7 @@ impl<'a> GroupApplier<'a> {
         if let Some(history) = &self.tables.history {
             history.write_extent(&mut self.staging, self.tables.digests.last().position)?;
         }
-        self.staging.finish(&self.tables.digests.record())?;
+        self.staging.finish(&self.tables.digests.encode_row())?;
         Ok(self.tables)
     }
 
@@ -157,12 +157,12 @@ impl<'a> GroupApplier<'a> {
 
     fn write_members(&mut self, position: u64, changed: &ChangedMembers) -> ApplyResult {
         for node in &changed.nodes {
-            let record = self.tables.members.get(*node).map(v1::MemberRow::from);
-            let record = record.map(|record| record.encode_to_vec());
-            self.staging.write(MEMBERS, &MembersKey::Member(*node).encode(), record.as_ref())?;
+            let row = self.tables.members.get(*node).map(v1::MemberRow::from);
+            let row = row.map(|row| row.encode_to_vec());
+            self.staging.write(MEMBERS, &MembersKey::Member(*node).encode(), row.as_ref())?;
             let retired = self.tables.members.retired_at(*node).map(u64::to_be_bytes);
             self.staging.write(MEMBERS, &MembersKey::Retired(*node).encode(), retired)?;
-            if record.is_none() {
+            if row.is_none() {
                 self.void_node_slot(*node, position)?;
             }
         }
@@ -174,8 +174,8 @@ impl<'a> GroupApplier<'a> {
     }
 
     fn write_slot(&mut self, slot: Slot) -> Result<(), IndexError> {
-        let record = self.tables.slots.record(slot).map(|record| record.encode_to_vec());
-        self.staging.write(MEMBERS, &MembersKey::Slot(slot).encode(), record)
+        let row = self.tables.slots.row(slot).map(|row| row.encode_to_vec());
+        self.staging.write(MEMBERS, &MembersKey::Slot(slot).encode(), row)
     }
 
     fn put_head(&mut self, head: &v1::IndexHead) -> ApplyResult {
@@ -276,7 +276,7 @@ impl<'a> GroupApplier<'a> {
         Ok(DONE)
     }
 
-    /// Each record is checked again: another command may have changed it since the leader's
+    /// Each row is checked again: another command may have changed it since the leader's
     /// proposal.
     fn clear(&mut self, position: u64, clear: &v1::Clear) -> ApplyResult {
         let v1::Clear { expired, holdings, slots, heads } = clear;
@@ -332,7 +332,7 @@ impl<'a> GroupApplier<'a> {
     }
 }
 
-/// Whether a command only adds records, so that it cannot make a head obsolete.
+/// Whether a command only adds rows, so that it cannot make a head obsolete.
 fn is_addition(command: &v1::Command) -> bool {
     match &command.command {
         Some(Command::PutHead(_) | Command::HeadsChecked(_) | Command::RecordHistory(_)) => true,

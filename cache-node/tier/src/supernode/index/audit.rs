@@ -107,7 +107,7 @@ impl Audits {
     }
 }
 
-/// Hashes all records of `db` at the time of the call; `taken` is notified when the snapshot
+/// Hashes all rows of `db` at the time of the call; `taken` is notified when the snapshot
 /// exists.
 fn hash(db: &DB, taken: &mpsc::SyncSender<()>) -> Result<(DigestBytes, u64), IndexError> {
     let snapshot = db.snapshot();
@@ -127,8 +127,8 @@ fn hash(db: &DB, taken: &mpsc::SyncSender<()>) -> Result<(DigestBytes, u64), Ind
             if name == HOLDERS && value.is_empty() || name == DIGEST && *key != *RUNNING {
                 continue;
             }
-            for part in [&key, &value] {
-                hasher.update(&(part.len() as u64).to_be_bytes()).update(part);
+            for field in [&key, &value] {
+                hasher.update(&(field.len() as u64).to_be_bytes()).update(field);
             }
             records += 1;
         }

@@ -48,7 +48,7 @@ impl Index {
     }
 }
 
-/// Reads a record from the write buffers or the block cache; fails if the disk is needed.
+/// Reads a row from the write buffers or the block cache; fails if the disk is needed.
 fn read_cached_value<'a>(
     db: &'a DB,
     family: &'static str,

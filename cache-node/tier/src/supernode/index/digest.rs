@@ -7,7 +7,7 @@
 //!
 //! It does not show whether RocksDB still has the written data. An audit reads all of it.
 //!
-//! Decided: the history, the spans, the witnesses, and the records of restored and repeated site
+//! Decided: the history, the spans, the witnesses, and the rows of restored and repeated site
 //! changes are outside the digest, so that older super-nodes still agree. A downgrade of one super-node
 //! restarts the history.
 
@@ -43,7 +43,7 @@ pub(super) struct Digests {
 }
 
 impl Digests {
-    /// Restores the digests from their record.
+    /// Restores the digests from their row.
     pub(super) fn restore(value: &[u8]) -> Option<Self> {
         let (position, digest) = value.split_first_chunk::<POSITION_BYTES>()?;
         let position = u64::from_be_bytes(*position);
@@ -51,8 +51,8 @@ impl Digests {
         Some(Self { last, remembered: VecDeque::new() })
     }
 
-    /// Returns the record to be written.
-    pub(super) fn record(&self) -> Vec<u8> {
+    /// Returns the row to be written.
+    pub(super) fn encode_row(&self) -> Vec<u8> {
         [&self.last.position.to_be_bytes()[..], &self.last.digest].concat()
     }
 
@@ -115,7 +115,7 @@ mod tests {
 
     #[test]
     fn digest_continues_after_a_restart() {
-        let mut restored = Digests::restore(&after([1, 2]).record()).unwrap();
+        let mut restored = Digests::restore(&after([1, 2]).encode_row()).unwrap();
         let hasher = restored.begin(3);
         restored.end(3, &hasher);
         assert_eq!(restored.last(), after([1, 2, 3]).last());

@@ -84,8 +84,8 @@ impl FenceArchive {
     /// added to that table, the archive is complete only from `floor` on.
     pub(super) fn load(db: &DB, floor: u64, newest: u64) -> Result<Self, IndexError> {
         let mut fences = Fences::default();
-        for record in storage::scan(db, DIGEST, PREFIX)? {
-            let (key, value) = record?;
+        for row in storage::scan(db, DIGEST, PREFIX)? {
+            let (key, value) = row?;
             let entry = key.strip_prefix(PREFIX).and_then(FenceEntry::decode);
             let Some((FenceEntry::Fenced(rule), position)) = entry.zip(value.first_chunk::<8>())
             else {

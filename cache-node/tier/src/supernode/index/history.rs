@@ -1,6 +1,6 @@
-//! Keeps the history, the spans of the log and the record of the last recovery in the index.
+//! Keeps the history, the spans of the log and the row of the last recovery in the index.
 //!
-//! Earlier versions ignore them, and their replicas must still agree with ours. So the records are in
+//! Earlier versions ignore them, and their replicas must still agree with ours. So the rows are in
 //! the family `digest`, where those versions read only one key, and enter neither the running digest
 //! nor an audit: the history has its own hashes.
 //!
@@ -103,7 +103,7 @@ impl IndexedHistory {
         staging.write_unhashed(SPANS, Some(&self.spans.encode_to_vec()))
     }
 
-    /// Adds an accepted change of the sites `before` to the record of the last recovery.
+    /// Adds an accepted change of the sites `before` to the row of the last recovery.
     pub(super) fn record_site_change(
         &mut self,
         staging: &mut Staging<'_>,
@@ -133,8 +133,8 @@ impl IndexedHistory {
         let whole = extent.split_first_chunk().filter(|(_, end)| *end == position.to_be_bytes());
         let Some((began, _)) = whole else { return Ok(None) };
         let mut chain = HistoryChain::default();
-        for record in storage::scan(db, DIGEST, &entry_key(0)[..1])? {
-            chain.restore(decode(DIGEST, &record?.1)?);
+        for row in storage::scan(db, DIGEST, &entry_key(0)[..1])? {
+            chain.restore(decode(DIGEST, &row?.1)?);
         }
         let spans = Arc::new(decode(DIGEST, &db.get_cf(family, SPANS)?.unwrap_or_default())?);
         let stored = db.get_cf(family, SITE_RECOVERY)?;

@@ -28,8 +28,8 @@ pub(super) fn load(db: &DB) -> Result<IndexTables, IndexError> {
         let corrupt = || IndexError::Corrupt { family: tables::MEMBERS };
         match MembersKey::decode(&key).ok_or_else(corrupt)? {
             MembersKey::Member(_) => {
-                let record = decode(tables::MEMBERS, &value)?;
-                members.restore(record).map_err(|_| corrupt())?;
+                let row = decode(tables::MEMBERS, &value)?;
+                members.restore(row).map_err(|_| corrupt())?;
             }
             MembersKey::Retired(id) => {
                 members.restore_retired(id, decode_position(tables::MEMBERS, &value)?);

@@ -52,7 +52,7 @@ impl MemberEntry {
 /// All members.
 #[derive(Clone, Debug, Default)]
 pub(in crate::supernode) struct MemberTable {
-    records: MapS<NodeId, MemberEntry>,
+    entries: MapS<NodeId, MemberEntry>,
     names: MapS<Arc<str>, NodeId>,
     /// Retired super-nodes, with the positions of their removal.
     retired: BTreeMap<NodeId, u64>,
@@ -75,7 +75,7 @@ pub(in crate::supernode) struct MemberTable {
 /// The result of a change of the members.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct ChangedMembers {
-    /// The members whose records must be written or removed.
+    /// The members whose entries must be written or removed.
     pub(super) nodes: Vec<NodeId>,
     /// The id belonged to another node until now.
     pub(super) renamed: bool,
@@ -110,30 +110,30 @@ impl MemberTable {
         if member.role == Role::Super && self.retired.contains_key(&id) {
             return None;
         }
-        let before = self.records.get(&id).cloned();
+        let before = self.entries.get(&id).cloned();
         if before.as_ref().is_some_and(|it| it.member.up && it.member.name != member.name) {
             return None;
         }
         let replaced = self.names.get(member.name.as_str()).copied();
         let mut nodes: Vec<_> = replaced.into_iter().filter(|other| *other != id).collect();
-        if self.records.len() - nodes.len() >= MEMBERS_MAX && before.is_none() {
+        if self.entries.len() - nodes.len() >= MEMBERS_MAX && before.is_none() {
             nodes.push(self.oldest_down()?);
         }
         nodes.iter().for_each(|gone| self.forget(position, *gone));
         let renamed = before.as_ref().is_some_and(|it| it.member.name != member.name);
         let same = |it: &MemberEntry| Member { up: true, ..(*it.member).clone() } == member;
         let unchanged = before.filter(same);
-        let recall = |positions: &MapS<NodeId, u64>, record: &MemberEntry| {
-            positions.get(&id).copied().unwrap_or(record.position)
+        let recall = |positions: &MapS<NodeId, u64>, entry: &MemberEntry| {
+            positions.get(&id).copied().unwrap_or(entry.position)
         };
         let described = unchanged.as_ref().map(|it| recall(&self.info_positions, it));
         let listed_at = unchanged.filter(|it| it.member.up).map(|it| recall(&self.listed_at, &it));
         let super_node = NodeId(put.super_node_id);
         let member = Arc::new(member);
-        let record = MemberEntry { member, session_id: put.session_id, super_node, position };
+        let entry = MemberEntry { member, session_id: put.session_id, super_node, position };
         match listed_at {
-            Some(listed_at) => self.replace_session(record, listed_at),
-            None => self.insert(record),
+            Some(listed_at) => self.replace_session(entry, listed_at),
+            None => self.insert(entry),
         }
         if let Some(since) = described {
             self.info_positions.insert_cow(id, since);
@@ -145,13 +145,13 @@ impl MemberTable {
     /// Declares a member down; `None` if it has a newer session.
     pub(super) fn down(&mut self, position: u64, down: &v1::MemberDown) -> Option<ChangedMembers> {
         let id = NodeId(down.node_id);
-        let record = self.records.get(&id)?.clone();
-        if record.session_id != down.session_id || !record.member.up {
+        let entry = self.entries.get(&id)?.clone();
+        if entry.session_id != down.session_id || !entry.member.up {
             return None;
         }
-        let described = self.info_positions.get(&id).copied().unwrap_or(record.position);
-        let member = Arc::new(Member { up: false, ..(*record.member).clone() });
-        self.insert(MemberEntry { member, position, ..record });
+        let described = self.info_positions.get(&id).copied().unwrap_or(entry.position);
+        let member = Arc::new(Member { up: false, ..(*entry.member).clone() });
+        self.insert(MemberEntry { member, position, ..entry });
         self.info_positions.insert_cow(id, described);
         let mut nodes = vec![id];
         if self.evictable.len() > DOWN_MEMBERS_MAX {
@@ -167,8 +167,8 @@ impl MemberTable {
         let mut nodes: Vec<NodeId> = ids.iter().copied().map(NodeId).collect();
         for id in &nodes {
             self.retired.entry(*id).or_insert(position);
-            let known = self.records.get(id);
-            if known.is_some_and(|record| record.member.role == Role::Super) {
+            let known = self.entries.get(id);
+            if known.is_some_and(|entry| entry.member.role == Role::Super) {
                 self.forget(position, *id);
             }
         }
@@ -201,36 +201,36 @@ impl MemberTable {
         self.evictable.first().map(|(_, id)| *id)
     }
 
-    /// Adds or replaces a record.
-    fn insert(&mut self, record: MemberEntry) {
-        let id = record.member.id;
-        let position = record.position;
+    /// Adds or replaces an entry.
+    fn insert(&mut self, entry: MemberEntry) {
+        let id = entry.member.id;
+        let position = entry.position;
         self.remove(id);
-        self.names.insert_cow(record.member.name.as_str().into(), id);
+        self.names.insert_cow(entry.member.name.as_str().into(), id);
         self.changes.insert_cow((position, id));
-        if is_evictable(&record) {
+        if is_evictable(&entry) {
             self.evictable.insert((position, id));
         }
         self.epoch = self.epoch.max(position);
-        self.records.insert_cow(id, record);
+        self.entries.insert_cow(id, entry);
     }
 
     /// Replaces the session of a member that stays up. When a super-node stops, thousands of
     /// members get new sessions, and the other members need not receive these changes.
-    fn replace_session(&mut self, record: MemberEntry, listed_at: u64) {
-        self.epoch = self.epoch.max(record.position);
-        self.listed_at.insert_cow(record.member.id, listed_at);
-        self.records.insert_cow(record.member.id, record);
+    fn replace_session(&mut self, entry: MemberEntry, listed_at: u64) {
+        self.epoch = self.epoch.max(entry.position);
+        self.listed_at.insert_cow(entry.member.id, listed_at);
+        self.entries.insert_cow(entry.member.id, entry);
     }
 
     fn remove(&mut self, id: NodeId) -> Option<MemberEntry> {
-        let record = self.records.remove_cow(&id)?;
-        self.names.remove_cow(&Arc::<str>::from(record.member.name.as_str()));
-        let listed_at = self.listed_at.remove_cow(&id).unwrap_or(record.position);
+        let entry = self.entries.remove_cow(&id)?;
+        self.names.remove_cow(&Arc::<str>::from(entry.member.name.as_str()));
+        let listed_at = self.listed_at.remove_cow(&id).unwrap_or(entry.position);
         self.changes.remove_cow(&(listed_at, id));
-        self.evictable.remove(&(record.position, id));
+        self.evictable.remove(&(entry.position, id));
         self.info_positions.remove_cow(&id);
-        Some(record)
+        Some(entry)
     }
 
     fn forget(&mut self, position: u64, id: NodeId) {
@@ -244,15 +244,15 @@ impl MemberTable {
         }
     }
 
-    /// Restores a written record.
-    pub(super) fn restore(&mut self, record: v1::MemberRow) -> Result<(), WireError> {
-        let facts = record.facts.unwrap_or_default();
+    /// Restores a written entry.
+    pub(super) fn restore(&mut self, entry: v1::MemberRow) -> Result<(), WireError> {
+        let facts = entry.facts.unwrap_or_default();
         let info = facts.node.unwrap_or_default();
         check_node_info(&info)?;
-        let state = if record.up { v1::MemberState::Up } else { v1::MemberState::Down };
+        let state = if entry.up { v1::MemberState::Up } else { v1::MemberState::Down };
         let member =
             Member::try_from(v1::Member { info: Some(info), state: state.into(), voter: false })?;
-        let position = record.position;
+        let position = entry.position;
         self.insert(MemberEntry {
             member: Arc::new(member),
             session_id: facts.session_id,
@@ -272,23 +272,23 @@ impl MemberTable {
 
     /// Whether the member is down and this was its last session.
     pub(super) fn is_down(&self, id: NodeId, session_id: u64) -> bool {
-        let record = self.records.get(&id);
-        record.is_some_and(|record| !record.member.up && record.session_id == session_id)
+        let entry = self.entries.get(&id);
+        entry.is_some_and(|entry| !entry.member.up && entry.session_id == session_id)
     }
 
-    /// Returns a member's record.
+    /// Returns a member's entry.
     pub(super) fn get(&self, id: NodeId) -> Option<&MemberEntry> {
-        self.records.get(&id)
+        self.entries.get(&id)
     }
 
-    /// Returns the record of the member with this name.
+    /// Returns the entry of the member with this name.
     pub(in crate::supernode) fn find_named(&self, name: &str) -> Option<&MemberEntry> {
-        self.records.get(self.names.get(name)?)
+        self.entries.get(self.names.get(name)?)
     }
 
-    /// All records by id.
-    pub(super) fn records(&self) -> impl Iterator<Item = &MemberEntry> {
-        self.records.into_iter().map(|(_, record)| record)
+    /// All entries by id.
+    pub(super) fn entries(&self) -> impl Iterator<Item = &MemberEntry> {
+        self.entries.into_iter().map(|(_, entry)| entry)
     }
 
     /// The position of the last change.
@@ -298,7 +298,7 @@ impl MemberTable {
 
     /// All members by id.
     pub(super) fn list(&self) -> Arc<[Member]> {
-        self.records().map(|record| (*record.member).clone()).collect()
+        self.entries().map(|entry| (*entry.member).clone()).collect()
     }
 
     /// Returns what has changed since the state at `known`, which is 0 for nothing known.
@@ -308,20 +308,20 @@ impl MemberTable {
         let mut since = MembersSince {
             from_scratch,
             position: self.epoch,
-            count: self.records.len(),
+            count: self.entries.len(),
             ..MembersSince::default()
         };
         for (_, id) in self.changes.range((known + 1, NodeId(0))..) {
-            let Some(record) = self.records.get(id) else { continue };
+            let Some(entry) = self.entries.get(id) else { continue };
             match self.info_positions.get(id) {
                 Some(described) if *described <= known => {
-                    since.states.push((*id, record.member.up));
+                    since.states.push((*id, entry.member.up));
                 }
-                _ => since.members.push(Arc::clone(&record.member)),
+                _ => since.members.push(Arc::clone(&entry.member)),
             }
         }
         let removals = self.removals.iter().rev().take_while(|(at, _)| *at > known);
-        let gone = removals.map(|(_, id)| *id).filter(|id| self.records.get(id).is_none());
+        let gone = removals.map(|(_, id)| *id).filter(|id| self.entries.get(id).is_none());
         if !from_scratch {
             since.removed.extend(gone);
         }
@@ -331,13 +331,13 @@ impl MemberTable {
 
 /// Whether a member may be forgotten to make room. Super-nodes may not: the tier needs their
 /// addresses.
-fn is_evictable(record: &MemberEntry) -> bool {
-    !record.member.up && record.member.role == Role::Node
+fn is_evictable(entry: &MemberEntry) -> bool {
+    !entry.member.up && entry.member.role == Role::Node
 }
 
 impl From<&MemberEntry> for v1::MemberRow {
-    fn from(record: &MemberEntry) -> Self {
-        let MemberEntry { member, session_id, super_node, position } = record;
+    fn from(entry: &MemberEntry) -> Self {
+        let MemberEntry { member, session_id, super_node, position } = entry;
         let facts = v1::PutMember {
             node: Some((&**member).into()),
             session_id: *session_id,

@@ -89,7 +89,7 @@ pub enum IndexError {
         /// The family's name.
         name: &'static str,
     },
-    /// A record that cannot be read back.
+    /// A row that cannot be read back.
     #[error("column family {family:?} holds a record that cannot be read: rebuild this replica")]
     Corrupt {
         /// The family's name.
@@ -177,7 +177,7 @@ impl Index {
     /// Opens the index in `db`, which must have all of [`COLUMN_FAMILIES`].
     ///
     /// # Errors
-    /// When a family is missing or a record cannot be read.
+    /// When a family is missing or a row cannot be read.
     pub fn open(db: Arc<TrackedDb>) -> Result<Self, IndexError> {
         let tables = load(&db)?;
         let changes = read_changes(&tables);
@@ -243,7 +243,7 @@ impl Index {
     /// not yet written are discarded. The old database is closed when its last reader has finished.
     ///
     /// # Errors
-    /// When a family of `db` is missing or a record cannot be read; then nothing has changed.
+    /// When a family of `db` is missing or a row cannot be read; then nothing has changed.
     pub fn replace(&self, db: Arc<TrackedDb>) -> Result<(), IndexError> {
         let tables = load(&db)?;
         *self.pending.lock() = None;
@@ -281,7 +281,7 @@ impl Index {
     /// it. Under a soft purge, it is stale. Reads the disk.
     ///
     /// # Errors
-    /// When RocksDB fails or the record cannot be read.
+    /// When RocksDB fails or the row cannot be read.
     pub fn head(&self, key: &ObjectKey) -> Result<Option<v1::IndexHead>, IndexError> {
         let (db, fences) = self.read(|live| (live.db.clone(), live.tables.fences.clone()));
         let head = storage::read_head(&db, key)?;
@@ -291,7 +291,7 @@ impl Index {
     /// Returns the holders of an object by node id, including nodes that are down. Reads the disk.
     ///
     /// # Errors
-    /// When RocksDB fails or a record cannot be read.
+    /// When RocksDB fails or a row cannot be read.
     pub fn holders(&self, object: &ObjectId) -> Result<Vec<(NodeId, Holding)>, IndexError> {
         let (db, slots) = self.read(|live| (live.db.clone(), live.tables.slots.clone()));
         storage::read_holdings(&db, &slots, object.into(), None)
@@ -301,7 +301,7 @@ impl Index {
     /// object.
     ///
     /// # Errors
-    /// When RocksDB fails or a record cannot be read.
+    /// When RocksDB fails or a row cannot be read.
     pub fn sample_holders(
         &self,
         object: &ObjectId,
@@ -315,7 +315,7 @@ impl Index {
     /// Reads the disk.
     ///
     /// # Errors
-    /// When RocksDB fails or a record cannot be read.
+    /// When RocksDB fails or a row cannot be read.
     pub fn locate(&self, objects: &[ObjectRef]) -> Result<Vec<IndexedHolders>, IndexError> {
         let (db, slots) = self.read(|live| (live.db.clone(), live.tables.slots.clone()));
         storage::locate(&db, &slots, objects)
@@ -325,7 +325,7 @@ impl Index {
     /// they leave the tier, nodes until their holdings expire.
     pub fn members_up_and_down(&self) -> (usize, usize) {
         self.read(|live| {
-            let members = live.tables.members.records().map(|record| &record.member);
+            let members = live.tables.members.entries().map(|entry| &entry.member);
             let (up, down): (Vec<_>, Vec<_>) = members.partition(|member| member.up);
             let counts = |member: &&&Arc<Member>| {
                 member.role == Role::Super || live.tables.slots.find(member.id).is_some()
@@ -360,7 +360,7 @@ impl Index {
     /// Returns the members that are super-nodes.
     pub fn super_nodes(&self) -> Vec<Member> {
         self.read(|live| {
-            let members = live.tables.members.records().map(|record| &record.member);
+            let members = live.tables.members.entries().map(|entry| &entry.member);
             let supers = members.filter(|member| member.role == Role::Super);
             supers.map(|member| (**member).clone()).collect()
         })
@@ -368,25 +368,25 @@ impl Index {
 
     /// A member.
     pub fn member(&self, id: NodeId) -> Option<Member> {
-        self.record(id).map(|record| Arc::unwrap_or_clone(record.member))
+        self.member_entry(id).map(|entry| Arc::unwrap_or_clone(entry.member))
     }
 
     /// Returns a member with its session.
-    pub fn record(&self, id: NodeId) -> Option<MemberEntry> {
+    pub fn member_entry(&self, id: NodeId) -> Option<MemberEntry> {
         self.read(|live| live.tables.members.get(id).cloned())
     }
 
     /// Returns the session of a member that is up.
     pub fn find_session(&self, id: NodeId) -> Option<u64> {
         self.read(|live| {
-            let record = live.tables.members.get(id).filter(|record| record.member.up);
-            record.map(|record| record.session_id)
+            let entry = live.tables.members.get(id).filter(|entry| entry.member.up);
+            entry.map(|entry| entry.session_id)
         })
     }
 
     /// Returns all members with their sessions, by id.
-    pub fn records(&self) -> Vec<MemberEntry> {
-        self.read(|live| live.tables.members.records().cloned().collect())
+    pub fn member_entries(&self) -> Vec<MemberEntry> {
+        self.read(|live| live.tables.members.entries().cloned().collect())
     }
 
     /// Returns the super-nodes that were removed from the tier, with the positions of their

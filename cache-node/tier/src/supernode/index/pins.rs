@@ -1,4 +1,4 @@
-//! The pins in the index: their records in memory, and their pages on disk.
+//! The pins in the index: their rows in memory, and their pages on disk.
 //!
 //! Pins are stored in the family `members`. A new family would make every snapshot unreadable for
 //! release 0.1, also in clusters without pins. That release refuses unknown keys in `members`, so
@@ -50,7 +50,7 @@ pub(super) fn apply_change(
 }
 
 impl Index {
-    /// Returns a snapshot of the pins' records.
+    /// Returns a snapshot of the pins' rows.
     pub fn pins(&self) -> Arc<PinRows> {
         self.read(|live| Arc::clone(&live.tables.pins))
     }
@@ -63,7 +63,7 @@ impl Index {
     /// Returns a key's head even if a fence covers it. Reads the disk.
     ///
     /// # Errors
-    /// When RocksDB fails or the record cannot be read.
+    /// When RocksDB fails or the row cannot be read.
     pub fn read_pinned_head(&self, key: &ObjectKey) -> Result<Option<v1::IndexHead>, IndexError> {
         storage::read_head(&self.db(), key)
     }

@@ -1,4 +1,4 @@
-//! Scans the index page by page for obsolete records: holdings of void slots, heads without
+//! Scans the index page by page for obsolete rows: holdings of void slots, heads without
 //! holders, and heads covered by a fence. Commands in the log remove them.
 
 use std::collections::BTreeMap;
@@ -32,10 +32,10 @@ impl Index {
         self.read(|live| live.tables.slots.voids().collect())
     }
 
-    /// Finds complete or partial holdings of some slots among `keys_max` records from `from` on.
+    /// Finds complete or partial holdings of some slots among `keys_max` rows from `from` on.
     ///
     /// # Errors
-    /// When RocksDB fails or a record cannot be read.
+    /// When RocksDB fails or a row cannot be read.
     pub fn find_holdings(
         &self,
         slots: &[Slot],
@@ -52,7 +52,7 @@ impl Index {
             };
             if partial {
                 let corrupt = || IndexError::Corrupt { family: PARTIAL };
-                let (object, slot) = tables::partial_parts(key).ok_or_else(corrupt)?;
+                let (object, slot) = tables::split_partial_key(key).ok_or_else(corrupt)?;
                 add(slot, &object.0);
             } else {
                 slot_list::entries(value).for_each(|(slot, _)| add(slot, key));
@@ -61,10 +61,10 @@ impl Index {
         })
     }
 
-    /// Finds heads without holders or under a fence among `keys_max` records from `from` on.
+    /// Finds heads without holders or under a fence among `keys_max` rows from `from` on.
     ///
     /// # Errors
-    /// When RocksDB fails or a record cannot be read.
+    /// When RocksDB fails or a row cannot be read.
     pub fn find_obsolete_heads(
         &self,
         from: &[u8],
@@ -112,15 +112,15 @@ impl Index {
         let mut options = ReadOptions::default();
         options.fill_cache(false);
         let mode = IteratorMode::From(from, Direction::Forward);
-        let mut records = db.iterator_cf_opt(family(&db, name)?, options, mode);
+        let mut rows = db.iterator_cf_opt(family(&db, name)?, options, mode);
         let mut found = T::default();
         for _ in 0..keys_max {
-            let Some((key, value)) = records.next().transpose()? else {
+            let Some((key, value)) = rows.next().transpose()? else {
                 return Ok(ScanPage { found, next: None });
             };
             pick(&mut found, &key, &value)?;
         }
-        let next = records.next().transpose()?.map(|(key, _)| key.into_vec());
+        let next = rows.next().transpose()?.map(|(key, _)| key.into_vec());
         Ok(ScanPage { found, next })
     }
 }

@@ -1,7 +1,7 @@
 //! Remembers which changes of sites were committed, for a node that repeats one after a lost reply.
 //!
 //! The table cannot show this, since many nodes propose the same sites. Earlier versions ignore the
-//! ids, so the record is outside the digests.
+//! ids, so the row is outside the digests.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! PURE. Tracks how old the sites of a recovered index really are.
 //!
 //! A site that a node restores gets a new position, but another node may have a later version from the
-//! lost log. Nodes read this record with the table, and decide by it what to restore.
+//! lost log. Nodes read this row with the table, and decide by it what to restore.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ pub(in crate::supernode) const POSITION_GAP_MIN: u64 = 1_000_000;
 /// Most restoring changes that are remembered. Older ones count as changes by callers.
 const RESTORED_MAX: usize = 256;
 
-/// Returns a new record if `position` begins a recovered log. Only a recovery skips positions.
+/// Returns a new row if `position` begins a recovered log. Only a recovery skips positions.
 pub(super) fn detect_recovery(
     previous_end: u64,
     position: u64,

@@ -4,7 +4,7 @@
 //! Invariants: a change is based on one revision of the table, and is applied completely or not at
 //! all; a name belongs to a site or a removed one, never to both; a configuration file cannot
 //! create a site whose name was ever known; everything is bounded. The newest change is always
-//! visible in the table, so its revision needs no record.
+//! visible in the table, so its revision needs no row.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +22,7 @@ pub(super) struct IndexedSites {
 }
 
 impl IndexedSites {
-    /// Makes a change. Returns the names whose records must be written; `None` if the change is
+    /// Makes a change. Returns the names whose rows must be written; `None` if the change is
     /// refused.
     pub(super) fn change(
         &mut self,
@@ -87,7 +87,7 @@ impl IndexedSites {
         sites.chain(self.removed.values().copied()).max().unwrap_or_default()
     }
 
-    /// Returns a site's record.
+    /// Returns a site's row.
     pub(super) fn site(&self, name: &str) -> Option<&v1::SiteDefinition> {
         self.sites.get(name)
     }

@@ -139,8 +139,8 @@ impl SlotTable {
     }
 
     /// Restores a written slot.
-    pub(super) fn restore(&mut self, slot: Slot, record: v1::SlotRow) {
-        let v1::SlotRow { node_id, void_since, partials } = record;
+    pub(super) fn restore(&mut self, slot: Slot, row: v1::SlotRow) {
+        let v1::SlotRow { node_id, void_since, partials } = row;
         let node = NodeId(node_id);
         let void_since = (void_since != 0).then_some(void_since);
         self.entries.insert(slot, SlotEntry { node, void_since, partials });
@@ -150,8 +150,8 @@ impl SlotTable {
         }
     }
 
-    /// Returns a slot's record; `None` if it is free.
-    pub(super) fn record(&self, slot: Slot) -> Option<v1::SlotRow> {
+    /// Returns a slot's row; `None` if it is free.
+    pub(super) fn row(&self, slot: Slot) -> Option<v1::SlotRow> {
         let SlotEntry { node, void_since, partials } = *self.entries.get(&slot)?;
         let void_since = void_since.unwrap_or_default();
         Some(v1::SlotRow { node_id: node.0, void_since, partials })
@@ -191,21 +191,21 @@ mod tests {
     }
 
     #[test]
-    fn slots_round_trip_through_records() {
+    fn slots_round_trip_through_rows() {
         let mut slots = SlotTable::default();
         slots.assign(NodeId(5));
         slots.assign(NodeId(6));
         assert!(slots.mark_has_partials(2) && !slots.mark_has_partials(2));
         slots.void(NodeId(6), 4);
         let mut restored = SlotTable::default();
-        (1..=2).for_each(|slot| restored.restore(slot, slots.record(slot).unwrap()));
+        (1..=2).for_each(|slot| restored.restore(slot, slots.row(slot).unwrap()));
         assert_eq!((&restored.entries, &restored.by_node), (&slots.entries, &slots.by_node));
         assert!(restored.any_partials());
         assert_eq!(
             restored.voids().collect::<Vec<_>>(),
             [VoidSlot { slot: 2, since: 4, partials: true }]
         );
-        assert_eq!(slots.record(3), None);
+        assert_eq!(slots.row(3), None);
         assert!(restored.free(2, 4) && !restored.any_partials());
     }
 }

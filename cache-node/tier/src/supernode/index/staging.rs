@@ -56,10 +56,10 @@ impl<'a> Staging<'a> {
         Self { db, batch, heads, partials, changes: Vec::new(), digest }
     }
 
-    fn hash_write(&mut self, what: u8, name: &str, parts: [&[u8]; 2]) {
+    fn hash_write(&mut self, what: u8, name: &str, fields: [&[u8]; 2]) {
         self.digest.update(&[what]).update(&length(name.as_bytes())).update(name.as_bytes());
-        for part in parts {
-            self.digest.update(&length(part)).update(part);
+        for field in fields {
+            self.digest.update(&length(field)).update(field);
         }
     }
 
@@ -190,7 +190,7 @@ impl<'a> Staging<'a> {
     ) -> Result<bool, IndexError> {
         let range = tables::partial_key(object, Slot::MIN)..=tables::partial_key(object, Slot::MAX);
         let mut staged = self.partials.range(range).filter(|(_, exists)| **exists);
-        let slot = |key: &PartialKey| tables::partial_parts(key).map(|(_, slot)| slot);
+        let slot = |key: &PartialKey| tables::split_partial_key(key).map(|(_, slot)| slot);
         if staged.any(|(key, _)| slot(key).is_some_and(&counts)) {
             return Ok(true);
         }

@@ -96,7 +96,7 @@ pub(super) fn read_partial(
     let corrupt = || IndexError::Corrupt { family: PARTIAL };
     Ok(scan(db, PARTIAL, &object.0)?.map(move |entry| {
         let (key, value) = entry?;
-        let (_, slot) = tables::partial_parts(&key).ok_or_else(corrupt)?;
+        let (_, slot) = tables::split_partial_key(&key).ok_or_else(corrupt)?;
         Ok((slot, value))
     }))
 }

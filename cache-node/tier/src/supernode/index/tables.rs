@@ -119,7 +119,7 @@ pub(super) fn partial_key(object: ObjectRef, slot: Slot) -> PartialKey {
 }
 
 /// The object and the slot of a `partial_key`.
-pub(super) fn partial_parts(key: &[u8]) -> Option<(ObjectRef, Slot)> {
+pub(super) fn split_partial_key(key: &[u8]) -> Option<(ObjectRef, Slot)> {
     let (object, slot) = key.split_first_chunk()?;
     Some((ObjectRef(*object), Slot::from_be_bytes(slot.try_into().ok()?)))
 }
@@ -198,8 +198,8 @@ mod tests {
     #[test]
     fn keys_round_trip() {
         let object = ObjectRef([7; OBJECT_REF_BYTES]);
-        assert_eq!(partial_parts(&partial_key(object, 0x0102)), Some((object, 0x0102)));
-        assert_eq!(partial_parts(&[7; OBJECT_REF_BYTES]), None);
+        assert_eq!(split_partial_key(&partial_key(object, 0x0102)), Some((object, 0x0102)));
+        assert_eq!(split_partial_key(&[7; OBJECT_REF_BYTES]), None);
         let member = MembersKey::Member(NodeId(1));
         let retired = MembersKey::Retired(NodeId(9));
         for key in [member, retired, MembersKey::Slot(0x0102)] {

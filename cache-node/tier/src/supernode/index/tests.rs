@@ -282,7 +282,7 @@ fn a_replaced_node_holds_nothing_any_more() {
     assert!(index.holders(&object(9)).unwrap().is_empty(), "its holdings are ignored immediately");
     assert_eq!(index.holders(&object(3)).unwrap(), [(NodeId(4), Holding::Complete)]);
     assert_eq!(index.void_slots(), [VoidSlot { slot: 1, since: 3, partials: true }]);
-    // Its slot is not reassigned before its records are gone.
+    // Its slot is not reassigned before its rows are gone.
     let late = run(&index, &[at(4, [has(5, [101]), join(7), has(7, [77])])]);
     assert!(late[0][0].refused);
     assert_eq!(index.holders(&object(77)).unwrap(), [(NodeId(7), Holding::Complete)]);
@@ -385,10 +385,10 @@ fn the_index_is_the_same_after_a_restart() {
     let index = open(dir.path());
     let down = Command::MemberDown(v1::MemberDown { node_id: 6, session_id: 6 });
     run(&index, &[at(1, [join(5), join(6), fence_site("docs")]), at(7, [down, fence_key(1)])]);
-    let before = (index.members(), index.records(), index.fences_after(0));
+    let before = (index.members(), index.member_entries(), index.fences_after(0));
     drop(index);
     let index = open(dir.path());
-    assert_eq!((index.members(), index.records(), index.fences_after(0)), before);
+    assert_eq!((index.members(), index.member_entries(), index.fences_after(0)), before);
     assert_eq!(index.fence_position(), 7);
 }
 
@@ -402,9 +402,9 @@ fn replace_swaps_the_state_atomically() {
     run(&other, &[at(9, [join(6), join(7), head(1, 1, 9, 6)])]);
     let mut changed = index.changed();
     let old = Arc::downgrade(&index.db());
-
     index.replace(other.db()).unwrap();
-    assert_eq!((index.records(), index.fences_after(0)), (other.records(), other.fences_after(0)));
+    assert_eq!(index.member_entries(), other.member_entries());
+    assert_eq!(index.fences_after(0), other.fences_after(0));
     assert_eq!(contents(&index), contents(&other));
     assert!(changed.has_changed().unwrap());
     assert_eq!(changed.borrow_and_update().members_epoch, 9);
@@ -471,7 +471,7 @@ proptest! {
     #[test]
     fn grouping_does_not_matter(
         commands in prop::collection::vec(any_command(), 1..60),
-        cuts in prop::collection::vec(1usize..8, 60),
+        group_sizes in prop::collection::vec(1usize..8, 60),
     ) {
         let one_dir = tempfile::tempdir().unwrap();
         let other_dir = tempfile::tempdir().unwrap();
@@ -485,16 +485,16 @@ proptest! {
         }
         let mut other_replies = Vec::new();
         let mut rest = &positions[..];
-        for cut in cuts {
-            let (group, after) = rest.split_at(cut.min(rest.len()));
+        for group_size in group_sizes {
+            let (group, after) = rest.split_at(group_size.min(rest.len()));
             other_replies.extend(run(&other, group));
             rest = after;
         }
         prop_assert_eq!(one_replies, other_replies);
         prop_assert_eq!(contents(&one), contents(&other));
         prop_assert_eq!(one.digests(), other.digests());
-        let before = (one.records(), one.fences_after(0), one.sites());
+        let before = (one.member_entries(), one.fences_after(0), one.sites());
         one.replace(one.db()).unwrap();
-        prop_assert_eq!((one.records(), one.fences_after(0), one.sites()), before);
+        prop_assert_eq!((one.member_entries(), one.fences_after(0), one.sites()), before);
     }
 }

@@ -109,7 +109,7 @@ impl Index {
     /// Adds the next page of stored heads to the filter. A complete filter is emptied first.
     ///
     /// # Errors
-    /// When RocksDB fails or a record cannot be read.
+    /// When RocksDB fails or a row cannot be read.
     pub fn scan_urls(&self) -> Result<(), IndexError> {
         let (from, resets) = self.url_filter(|filter| {
             if filter.scanned_count.is_some() {

@@ -16,19 +16,19 @@ pub(in super::super) struct Absences {
 }
 
 impl Absences {
-    /// Updates the absences from the index's records and its retired super-nodes, which must be
-    /// read after the records. An absent super-node that is seen for the first time counts as just
+    /// Updates the absences from the index's entries and its retired super-nodes, which must be
+    /// read after the entries. An absent super-node that is seen for the first time counts as just
     /// gone: it may have joined and left while this one was behind.
     pub(in super::super) fn update(
         &mut self,
         now_ms: u64,
-        records: &[MemberEntry],
+        entries: &[MemberEntry],
         retired: &BTreeMap<NodeId, u64>,
     ) {
-        let supers = || records.iter().filter(|record| record.member.role == Role::Super);
+        let supers = || entries.iter().filter(|entry| entry.member.role == Role::Super);
         let up: BTreeSet<_> =
-            supers().filter(|record| record.member.up).map(|record| record.member.id).collect();
-        let down = supers().map(|record| record.member.id);
+            supers().filter(|entry| entry.member.up).map(|entry| entry.member.id).collect();
+        let down = supers().map(|entry| entry.member.id);
         let left = retired.keys().chain(&self.up).copied();
         let absent = down.chain(left).filter(|id| !up.contains(id));
         for id in absent.collect::<Vec<_>>() {
@@ -52,7 +52,7 @@ mod tests {
 
     use super::*;
 
-    fn record(id: u64, up: bool) -> MemberEntry {
+    fn entry(id: u64, up: bool) -> MemberEntry {
         let member = Member { role: Role::Super, up, ..Member::node(NodeId(id), format!("s{id}")) };
         MemberEntry { member: member.into(), session_id: id, super_node: NodeId(id), position: 1 }
     }
@@ -60,15 +60,15 @@ mod tests {
     #[test]
     fn absent_super_node_is_waited_for_once() {
         let mut absences = Absences::default();
-        let mut update = |now_ms, records: &[MemberEntry]| {
-            absences.update(now_ms, records, &BTreeMap::new());
+        let mut update = |now_ms, entries: &[MemberEntry]| {
+            absences.update(now_ms, entries, &BTreeMap::new());
             absences.leases_end_ms(now_ms, 50)
         };
-        assert_eq!(update(100, &[record(1, true), record(2, true)]), None);
-        assert_eq!(update(200, &[record(1, true), record(2, false)]), Some(250));
-        assert_eq!(update(220, &[record(1, true), record(2, false)]), Some(250));
-        assert_eq!(update(250, &[record(1, true), record(2, false)]), None);
-        assert_eq!(update(300, &[record(2, true)]), Some(350), "1 is no longer a member");
+        assert_eq!(update(100, &[entry(1, true), entry(2, true)]), None);
+        assert_eq!(update(200, &[entry(1, true), entry(2, false)]), Some(250));
+        assert_eq!(update(220, &[entry(1, true), entry(2, false)]), Some(250));
+        assert_eq!(update(250, &[entry(1, true), entry(2, false)]), None);
+        assert_eq!(update(300, &[entry(2, true)]), Some(350), "1 is no longer a member");
     }
 
     #[test]
@@ -78,8 +78,8 @@ mod tests {
         absences.update(100, &[], &BTreeMap::new());
         assert_eq!(absences.leases_end_ms(100, 50), None);
         // The retirement arrives with a snapshot: 1 was never seen here.
-        absences.update(120, &[record(2, true)], &retired);
-        absences.update(140, &[record(2, true)], &retired);
+        absences.update(120, &[entry(2, true)], &retired);
+        absences.update(140, &[entry(2, true)], &retired);
         assert_eq!(absences.leases_end_ms(140, 50), Some(170));
         assert_eq!(absences.leases_end_ms(170, 50), None);
     }

@@ -40,14 +40,14 @@ pub(in super::super) fn take_new_fences(
 pub(super) async fn confirm_everywhere(env: &impl SuperNodeEnv, position: u64) -> FencesAckedReply {
     let committed_ms = env.now_ms();
     let wait_ms = env.timing().unreachable_wait_ms();
-    let records = env.index().records();
+    let entries = env.index().member_entries();
     let retired = env.index().retired();
     let absent_until = env.absences(|absences| {
-        absences.update(committed_ms, &records, &retired);
+        absences.update(committed_ms, &entries, &retired);
         absences.leases_end_ms(committed_ms, wait_ms)
     });
-    // From the same records: a super-node that leaves meanwhile is either asked or waited for.
-    let members = records.into_iter().map(|record| record.member);
+    // From the same entries: a super-node that leaves meanwhile is either asked or waited for.
+    let members = entries.into_iter().map(|entry| entry.member);
     let others = members.filter(|m| m.role == Role::Super && m.up && m.id != env.me());
     let others: Vec<_> = others.map(Arc::unwrap_or_clone).collect();
     let confirmations =

@@ -139,8 +139,8 @@ async fn collect_confirmations(env: &impl SuperNodeEnv) -> Vec<(u64, Confirmatio
 /// forgotten to make room may still serve.
 fn has_left(index: &Index, witness: &NodeInfo) -> bool {
     let id = NodeId(witness.node_id);
-    match index.record(id) {
-        Some(record) => record.member.draining && !record.member.up,
+    match index.member_entry(id) {
+        Some(entry) => entry.member.draining && !entry.member.up,
         None => {
             index.is_retired(id) || index.members_snapshot().find_named(&witness.name).is_some()
         }

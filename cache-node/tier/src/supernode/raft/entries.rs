@@ -1,4 +1,4 @@
-//! The keys and records of the log's entries, and reads that need no blocking thread.
+//! The keys and rows of the log's entries, and reads that need no blocking thread.
 
 use std::io;
 use std::ops::{Bound, RangeBounds};

@@ -9,7 +9,7 @@
 //! |---|---|
 //! | `error` | why the consensus cannot start |
 //! | `wire` | converts between the library's types and our messages |
-//! | `log`, `entries`, `durable`, `sizes` | the log, its records, its durable end, and its size |
+//! | `log`, `entries`, `durable`, `sizes` | the log, its rows, its durable end, and its size |
 //! | `machine`, `state`, `snapshot`, `receive` | the state machine, and creating and receiving snapshots |
 //! | `compact` | when to take a snapshot, what to purge |
 //! | `disk` | file helpers for the log and the state |

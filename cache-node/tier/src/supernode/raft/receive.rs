@@ -25,7 +25,7 @@ const PIECES_AHEAD: usize = 4;
 /// Disk space that stays free, in bytes.
 const RESERVE_BYTES: u64 = 64 * 1024 * 1024;
 /// The suffix of incomplete files.
-const PART: &str = "part";
+const UNFINISHED_EXTENSION: &str = "part";
 
 /// The received files of a snapshot.
 #[derive(Clone, Debug)]
@@ -63,10 +63,10 @@ impl IncomingSnapshot {
         for file in &manifest.files {
             let path = self.path(file);
             if !path.exists() {
-                let part = path.with_extension(PART);
-                self.fetch_file(&part, file, &fetch).await?;
+                let unfinished = path.with_extension(UNFINISHED_EXTENSION);
+                self.fetch_file(&unfinished, file, &fetch).await?;
                 let file = file.clone();
-                self.run_blocking(move || accept(&part, &path, &file)).await?;
+                self.run_blocking(move || accept(&unfinished, &path, &file)).await?;
             }
         }
         let this = self.clone();
@@ -89,11 +89,11 @@ impl IncomingSnapshot {
 
     async fn fetch_file<P: Future<Output = Result<Bytes, RpcError>>>(
         &self,
-        part: &Path,
+        unfinished: &Path,
         file: &v1::SnapshotFile,
         fetch: &impl Fn(Bytes, u64) -> P,
     ) -> Result<(), RpcError> {
-        let mut at = part.metadata().map_or(0, |found| found.len());
+        let mut at = unfinished.metadata().map_or(0, |found| found.len());
         let offsets = futures::stream::iter((at..file.length).step_by(PIECE_BYTES));
         let pieces = offsets.map(|offset| fetch(file.hash.clone(), offset));
         let mut pieces = std::pin::pin!(pieces.buffered(PIECES_AHEAD));
@@ -104,8 +104,8 @@ impl IncomingSnapshot {
                 return Err(RpcError::new(ErrorKind::Corrupt, message));
             }
             at += piece.len() as u64;
-            let path = part.to_owned();
-            self.run_blocking(move || open_part(&path)?.write_all(&piece)).await?;
+            let path = unfinished.to_owned();
+            self.run_blocking(move || open_unfinished(&path)?.write_all(&piece)).await?;
         }
         Ok(())
     }
@@ -138,7 +138,7 @@ impl IncomingSnapshot {
         let mut present_bytes = 0;
         for file in &manifest.files {
             let path = self.path(file);
-            let part = self.path(file).with_extension(PART);
+            let unfinished = self.path(file).with_extension(UNFINISHED_EXTENSION);
             let length = |path: &Path| path.metadata().map_or(0, |found| found.len());
             if !path.exists()
                 && let Some(same) =
@@ -150,10 +150,10 @@ impl IncomingSnapshot {
             if path.exists() && length(&path) != file.length {
                 disk::remove(&path)?;
             }
-            if length(&part) > file.length {
-                disk::remove(&part)?;
+            if length(&unfinished) > file.length {
+                disk::remove(&unfinished)?;
             }
-            present_bytes += length(&path).max(length(&part));
+            present_bytes += length(&path).max(length(&unfinished));
         }
         self.check_space(total.saturating_sub(present_bytes))
     }
@@ -185,17 +185,17 @@ impl IncomingSnapshot {
     }
 }
 
-fn open_part(path: &Path) -> io::Result<File> {
+fn open_unfinished(path: &Path) -> io::Result<File> {
     OpenOptions::new().append(true).create(true).open(path)
 }
 
 /// Checks a received file: marks it as complete, or removes it.
-fn accept(part: &Path, final_path: &Path, file: &v1::SnapshotFile) -> io::Result<()> {
-    open_part(part)?.sync_all()?;
-    if let Err(error) = snapshot::verify(part, file) {
-        disk::remove(part)?;
+fn accept(unfinished: &Path, final_path: &Path, file: &v1::SnapshotFile) -> io::Result<()> {
+    open_unfinished(unfinished)?.sync_all()?;
+    if let Err(error) = snapshot::verify(unfinished, file) {
+        disk::remove(unfinished)?;
         return Err(error);
     }
-    std::fs::rename(part, final_path)?;
+    std::fs::rename(unfinished, final_path)?;
     disk::sync_directory(final_path.parent().unwrap_or(final_path))
 }

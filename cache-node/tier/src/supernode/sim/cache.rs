@@ -317,8 +317,8 @@ impl SimNode {
         self.follow(welcome.tier.unwrap_or_default().into());
         while self.memory(|soft| soft.changes.position()) < welcome.members_position {
             let change = within_ms(RPC_DEADLINE_MS, end.down.recv()).await;
-            let Some(Some(Down::ViewChange(part))) = change else { return };
-            self.apply_view_change(part);
+            let Some(Some(Down::ViewChange(piece))) = change else { return };
+            self.apply_view_change(piece);
         }
         let mut fences = welcome.fences.unwrap_or_default();
         fences.witnesses.get_or_insert_default();
@@ -364,7 +364,7 @@ impl SimNode {
                 }
                 // Only nodes that need whole views receive them.
                 Some(Some(Down::View(_))) => return,
-                Some(Some(Down::ViewChange(part))) => self.apply_view_change(part),
+                Some(Some(Down::ViewChange(piece))) => self.apply_view_change(piece),
                 Some(Some(Down::Sites(table))) => {
                     let revision = self.apply_sites(&table);
                     if !end.send(Up::SitesAck(v1::SitesAck { revision })).await {
@@ -396,9 +396,9 @@ impl SimNode {
         }
     }
 
-    fn apply_view_change(&self, part: Bytes) {
-        let Ok(part) = v1::ViewChange::decode(part) else { return };
-        self.memory(|soft| match soft.changes.add_part(&soft.view, part) {
+    fn apply_view_change(&self, piece: Bytes) {
+        let Ok(piece) = v1::ViewChange::decode(piece) else { return };
+        self.memory(|soft| match soft.changes.add_piece(&soft.view, piece) {
             Ok(next) => soft.view = next.unwrap_or_else(|| soft.view.clone()),
             Err(error) => panic!("a change of the view leaves a gap: {error}"),
         });

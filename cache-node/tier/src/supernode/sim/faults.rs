@@ -154,7 +154,7 @@ impl SimFaultInjector {
         let Some(fault) = self.resolve_leader(fault) else { return false };
         self.world.fills.record_disturbance();
         match fault {
-            SimFault::PowerCut { host, for_ms } => self.stop_for(host, true, for_ms).await,
+            SimFault::PowerLoss { host, for_ms } => self.stop_for(host, true, for_ms).await,
             SimFault::Kill { host, for_ms } => self.stop_for(host, false, for_ms).await,
             SimFault::Blackout { for_ms } => {
                 let all: Vec<u64> = self.world.super_nodes().iter().map(|node| node.id).collect();
@@ -166,7 +166,7 @@ impl SimFaultInjector {
                 true
             }
             SimFault::Pause { host, for_ms } => self.pause(host, for_ms).await,
-            SimFault::OneWay { from, to, for_ms } => self.cut(vec![(from, to)], for_ms).await,
+            SimFault::OneWay { from, to, for_ms } => self.sever(vec![(from, to)], for_ms).await,
             SimFault::Isolate { host, for_ms } => {
                 self.separate(&[host], &self.all_hosts(), for_ms).await
             }
@@ -206,14 +206,14 @@ impl SimFaultInjector {
             SimFault::Join { id } => self.join(id).await,
             SimFault::Leave { id } => self.leave(id).await,
             SimFault::Replace { lost, by } => self.replace(lost, by).await,
-            SimFault::CutVoters { for_ms } => self.cut_voters(for_ms).await,
+            SimFault::VotersPowerLoss { for_ms } => self.stop_voters(for_ms).await,
             SimFault::Lose { host } => self.lose(host),
             SimFault::LoseTier { by, for_ms } => self.lose_tier(by, for_ms).await,
             SimFault::EmptyFounder { by, late_ms } => self.empty_founder(by, late_ms).await,
             SimFault::Clone { host, isolated_ms, for_ms } => {
                 self.clone_node(host, isolated_ms, for_ms).await
             }
-            SimFault::CutLeader { .. }
+            SimFault::LeaderPowerLoss { .. }
             | SimFault::PauseLeader { .. }
             | SimFault::CutOffLeader { .. } => false,
         }
@@ -241,7 +241,9 @@ impl SimFaultInjector {
     /// Resolves a fault that targets the leader to the current leader.
     fn resolve_leader(&self, fault: SimFault) -> Option<SimFault> {
         Some(match fault {
-            SimFault::CutLeader { for_ms } => SimFault::PowerCut { host: self.leader()?, for_ms },
+            SimFault::LeaderPowerLoss { for_ms } => {
+                SimFault::PowerLoss { host: self.leader()?, for_ms }
+            }
             SimFault::PauseLeader { for_ms } => SimFault::Pause { host: self.leader()?, for_ms },
             SimFault::CutOffLeader { for_ms } => {
                 SimFault::Split { group: vec![self.leader()?], for_ms }
@@ -290,17 +292,17 @@ impl SimFaultInjector {
         true
     }
 
-    /// Cuts both directions between a group and the `hosts` outside it.
+    /// Severs both directions between a group and the `hosts` outside it.
     async fn separate(&self, group: &[u64], hosts: &[u64], for_ms: u64) -> bool {
         let others = hosts.iter().filter(|id| !group.contains(id));
         let links = others.flat_map(|a| group.iter().flat_map(|b| [(*a, *b), (*b, *a)])).collect();
-        self.cut(links, for_ms).await
+        self.sever(links, for_ms).await
     }
 
-    pub(super) async fn cut(&self, links: Vec<(u64, u64)>, for_ms: u64) -> bool {
-        links.iter().for_each(|(from, to)| self.world.net.cut(*from, *to, true));
+    pub(super) async fn sever(&self, links: Vec<(u64, u64)>, for_ms: u64) -> bool {
+        links.iter().for_each(|(from, to)| self.world.net.sever(*from, *to, true));
         sleep_ms(for_ms).await;
-        links.iter().for_each(|(from, to)| self.world.net.cut(*from, *to, false));
+        links.iter().for_each(|(from, to)| self.world.net.sever(*from, *to, false));
         !links.is_empty()
     }
 
@@ -332,7 +334,7 @@ impl SimFaultInjector {
         true
     }
 
-    async fn cut_voters(&self, for_ms: u64) -> bool {
+    async fn stop_voters(&self, for_ms: u64) -> bool {
         let Some(leader) = self.leader() else { return false };
         let mut rng = self.world.rng.fork("voters", now_us());
         let until_us = now_us() + for_ms * 1_000;

@@ -8,7 +8,7 @@
 //! | `plan` | PURE: a seed's cluster size, faults and their times |
 //! | `net` | the network |
 //! | `world` | shared state: network, origin, processes and observations |
-//! | `node`, `serving` | a super-node: production code over simulated parts |
+//! | `node`, `serving` | a super-node: production code over simulated components |
 //! | `cache`, `filling` | a node: a minimal model of the caching protocol |
 //! | `batches` | a busy node's publications, and the check that leases outlast them |
 //! | `owners` | full nodes, which read from and store at a key's owner |

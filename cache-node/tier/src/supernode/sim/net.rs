@@ -1,4 +1,4 @@
-//! The simulated network: messages are delayed, reordered, lost and duplicated; links are cut in
+//! The simulated network: messages are delayed, reordered, lost and duplicated; links are severed in
 //! one or both directions. Streams keep their order and lose nothing, like TCP, until they have
 //! stalled for too long.
 
@@ -30,7 +30,7 @@ const STREAM_MAX: usize = 256;
 
 struct NetState {
     rng: SimRng,
-    cut: BTreeMap<(u64, u64), u32>,
+    severed: BTreeMap<(u64, u64), u32>,
     lossy: BTreeSet<u64>,
     slow: BTreeMap<u64, u64>,
     /// The number of calls, by caller and callee.
@@ -61,8 +61,16 @@ impl<S, R> StreamEnd<S, R> {
 
 impl Net {
     pub(super) fn new(rng: SimRng) -> Self {
-        let (cut, lossy, slow, calls) = Default::default();
-        Self(Arc::new(Mutex::new(NetState { rng, cut, lossy, slow, calls, messages: 0, lost: 0 })))
+        let (severed, lossy, slow, calls) = Default::default();
+        Self(Arc::new(Mutex::new(NetState {
+            rng,
+            severed,
+            lossy,
+            slow,
+            calls,
+            messages: 0,
+            lost: 0,
+        })))
     }
 
     /// The numbers of sent and of lost messages.
@@ -76,11 +84,11 @@ impl Net {
         self.0.lock().calls.get(&(from, to)).copied().unwrap_or(0)
     }
 
-    /// Cuts or restores one direction between two processes. Cuts are counted.
-    pub(super) fn cut(&self, from: u64, to: u64, cut: bool) {
+    /// Severs or restores one direction between two processes. Breaks are counted.
+    pub(super) fn sever(&self, from: u64, to: u64, severed: bool) {
         let mut state = self.0.lock();
-        let times = state.cut.entry((from, to)).or_default();
-        *times = if cut { *times + 1 } else { times.saturating_sub(1) };
+        let times = state.severed.entry((from, to)).or_default();
+        *times = if severed { *times + 1 } else { times.saturating_sub(1) };
     }
 
     /// Sets whether many messages from and to a process are lost.
@@ -101,22 +109,22 @@ impl Net {
     /// Ends all network faults.
     pub(super) fn heal(&self) {
         let mut state = self.0.lock();
-        state.cut.clear();
+        state.severed.clear();
         state.lossy.clear();
         state.slow.clear();
     }
 
-    fn is_cut(&self, from: u64, to: u64) -> bool {
-        self.0.lock().cut.get(&(from, to)).is_some_and(|times| *times > 0)
+    fn is_severed(&self, from: u64, to: u64) -> bool {
+        self.0.lock().severed.get(&(from, to)).is_some_and(|times| *times > 0)
     }
 
     /// How long a message takes; `None` when it is lost.
     fn travel(&self, from: u64, to: u64, may_lose: bool) -> Option<u64> {
         let mut state = self.0.lock();
         state.messages += 1;
-        let cut = state.cut.get(&(from, to)).is_some_and(|times| *times > 0);
+        let severed = state.severed.get(&(from, to)).is_some_and(|times| *times > 0);
         let bad = state.lossy.contains(&from) || state.lossy.contains(&to);
-        if may_lose && (cut || (bad && state.rng.one_in(LOST_ONE_IN))) {
+        if may_lose && (severed || (bad && state.rng.one_in(LOST_ONE_IN))) {
             state.lost += 1;
             return None;
         }
@@ -167,7 +175,7 @@ impl Net {
         A: Send + 'static,
         F: Fn() -> SimDelivery<A> + Send + 'static,
     {
-        if self.is_cut(from, to) || (!doubles && is_given_up(&done)) {
+        if self.is_severed(from, to) || (!doubles && is_given_up(&done)) {
             return;
         }
         let Some((life, work)) = arrive() else {
@@ -192,7 +200,7 @@ impl Net {
         let net = self.clone();
         spawn_outside(async move {
             sleep_us(us).await;
-            if !net.is_cut(from, to)
+            if !net.is_severed(from, to)
                 && let Some(sender) = done.lock().take()
             {
                 drop(sender.send(answer));
@@ -229,7 +237,7 @@ impl Net {
                 let arrives = sent_us + net.travel(from, to, false).unwrap_or(0);
                 sleep_us(arrives.saturating_sub(now_us())).await;
                 let mut tries = 0;
-                while net.is_cut(from, to) {
+                while net.is_severed(from, to) {
                     sleep_us(RETRY_US).await;
                     tries += 1;
                     if tries > TRIES_MAX {

@@ -84,7 +84,7 @@ impl SimSuperNode {
         is_restart: bool,
     ) -> Result<(), String> {
         let life = SimProcess::default();
-        let parts = SimRaftSetup {
+        let setup = SimRaftSetup {
             id: host.id,
             log: host.disks.log.clone(),
             state: host.disks.state.clone(),
@@ -95,7 +95,7 @@ impl SimSuperNode {
             snapshot_every: world.plan.snapshot_every,
         };
         world.check.record_start(host.id);
-        let started = life.spawn(SimRaft::start(parts)).await;
+        let started = life.spawn(SimRaft::start(setup)).await;
         let (raft, index) = started.map_err(|error| error.to_string())??;
         let former_until_ms = TIMING.former_until_ms(is_restart, host.replaces_lost);
         let node = Arc::new(Self {

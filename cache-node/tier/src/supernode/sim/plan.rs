@@ -41,7 +41,7 @@ const SPECIAL_FAULT_MS: (u64, u64) = (7_000, 12_000);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum SimFault {
     /// A super-node loses its power and all unsynced writes, and restarts later.
-    PowerCut { host: u64, for_ms: u64 },
+    PowerLoss { host: u64, for_ms: u64 },
     /// A process is killed. Its writes remain.
     Kill { host: u64, for_ms: u64 },
     /// All super-nodes lose their power at once.
@@ -63,14 +63,14 @@ pub(super) enum SimFault {
     /// Leadership is handed over.
     Transfer,
     /// The leader loses its power.
-    CutLeader { for_ms: u64 },
+    LeaderPowerLoss { for_ms: u64 },
     /// The leader is paused.
     PauseLeader { for_ms: u64 },
     /// The leader is isolated from the other super-nodes, but not from the nodes.
     CutOffLeader { for_ms: u64 },
     /// The leader is lost. For some time, every super-node that grants a vote loses power at once,
     /// and restarts soon.
-    CutVoters { for_ms: u64 },
+    VotersPowerLoss { for_ms: u64 },
     /// A super-node is lost permanently.
     Lose { host: u64 },
     /// A new super-node joins.
@@ -117,7 +117,7 @@ impl SimFault {
     /// Its name in summaries.
     pub(super) fn name(&self) -> &'static str {
         match self {
-            Self::PowerCut { .. } => "power cut",
+            Self::PowerLoss { .. } => "power cut",
             Self::Kill { .. } => "kill",
             Self::Blackout { .. } => "blackout",
             Self::Pause { .. } => "pause",
@@ -128,10 +128,10 @@ impl SimFault {
             Self::Slow { .. } => "slow link",
             Self::Jump { .. } => "clock jump",
             Self::Transfer => "transfer",
-            Self::CutLeader { .. } => "leader's power cut",
+            Self::LeaderPowerLoss { .. } => "leader's power cut",
             Self::PauseLeader { .. } => "leader's pause",
             Self::CutOffLeader { .. } => "leader cut off",
-            Self::CutVoters { .. } => "voters' power cuts",
+            Self::VotersPowerLoss { .. } => "voters' power cuts",
             Self::Lose { .. } => "permanent loss",
             Self::Join { .. } => "join",
             Self::Leave { .. } => "leave",
@@ -293,7 +293,7 @@ impl SimPlan {
         };
         let host = rng.pick(&supers);
         match rng.below(25) {
-            0 | 1 => SimFault::PowerCut { host, for_ms },
+            0 | 1 => SimFault::PowerLoss { host, for_ms },
             2 => SimFault::Kill { host, for_ms },
             3 => SimFault::Blackout { for_ms: for_ms.min(3_000) },
             4 | 5 => SimFault::Pause { host: rng.pick(&all), for_ms },
@@ -314,7 +314,7 @@ impl SimPlan {
                 by_ms: rng.between((0, 20 * 31_536_000_000)) as i64 - 10 * 31_536_000_000,
             },
             12 => SimFault::Transfer,
-            13 | 14 => SimFault::CutLeader { for_ms },
+            13 | 14 => SimFault::LeaderPowerLoss { for_ms },
             15 => SimFault::PauseLeader { for_ms },
             16 => SimFault::CutOffLeader { for_ms },
             17 => SimFault::Kill { host: rng.pick(&caches), for_ms },
@@ -324,7 +324,7 @@ impl SimPlan {
             }
             19 => SimFault::Leave { id: host },
             20 => SimFault::Lose { host },
-            21 | 22 => SimFault::CutVoters { for_ms: rng.between((1_500, 4_000)) },
+            21 | 22 => SimFault::VotersPowerLoss { for_ms: rng.between((1_500, 4_000)) },
             _ => {
                 *fresh += 1;
                 SimFault::Replace { lost: host, by: *fresh }

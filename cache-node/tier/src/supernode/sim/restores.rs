@@ -95,7 +95,7 @@ impl SimFaultInjector {
         }
         let caches = self.world.caches();
         let links = hosts.iter().flat_map(|host| caches.iter().map(|cache| (cache.id, *host)));
-        self.cut(links.collect(), away_ms).await;
+        self.sever(links.collect(), away_ms).await;
         let noticed = async {
             while *self.world.restore.lock() != RestoreStage::Noticed {
                 sleep_ms(POLL_MS).await;
@@ -121,10 +121,10 @@ impl SimFaultInjector {
             sleep_ms(age_ms).await;
             self.restore_disks(restored, snapshot);
             let unheard = if other_lags { vec![(leader, restored)] } else { Vec::new() };
-            futures::future::join(self.cut(unheard, RESTORED_CUT_OFF_MS), self.restart(restored))
+            futures::future::join(self.sever(unheard, RESTORED_CUT_OFF_MS), self.restart(restored))
                 .await;
         };
-        futures::future::join(self.cut(links, age_ms + LAGGING_CUT_OFF_MS), restore).await;
+        futures::future::join(self.sever(links, age_ms + LAGGING_CUT_OFF_MS), restore).await;
         true
     }
 

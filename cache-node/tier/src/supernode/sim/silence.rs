@@ -23,16 +23,16 @@ const PURGE_MS: u64 = 1_500;
 impl SimFaultInjector {
     /// Isolates a super-node, checks the cluster while it is down, and lets it return.
     pub(super) async fn silence_super_node(&self, host: u64) -> bool {
-        let cut = |is_cut| {
+        let sever = |is_severed| {
             for other in self.all_hosts().into_iter().filter(|id| *id != host) {
-                self.world.net.cut(host, other, is_cut);
-                self.world.net.cut(other, host, is_cut);
+                self.world.net.sever(host, other, is_severed);
+                self.world.net.sever(other, host, is_severed);
             }
             self.world.fills.record_disturbance();
         };
-        cut(true);
+        sever(true);
         let checked = self.check_while_down(host).await;
-        cut(false);
+        sever(false);
         if let Err(what) = checked {
             self.world.check.report_violation(COSTS_NOTHING, what);
         }

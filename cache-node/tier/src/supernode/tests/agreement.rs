@@ -28,7 +28,7 @@ async fn audit_identifies_a_corrupted_index() {
     use Verdict::{Different, Same};
     assert_eq!(verdicts(&two).await, [(1, Same), (2, Same), (3, Same)]);
 
-    // Flip one bit of one record, as a bad disk might. The running digest cannot detect this.
+    // Flip one bit of one row, as a bad disk might. The running digest cannot detect this.
     let db = three.node.index.db();
     let holders = db.cf_handle("holders").unwrap();
     let mut slots = db.get_cf(holders, [7; 12]).unwrap().unwrap();

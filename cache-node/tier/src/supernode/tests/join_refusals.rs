@@ -11,7 +11,7 @@ async fn join_with_a_wrong_identity_is_refused_without_effect() {
     let rig = TierRig::new();
     let one = rig.single().await;
     let before = one.node.raft.members(TIMEOUT).await.unwrap();
-    let records = one.node.index.records();
+    let entries = one.node.index.member_entries();
     let new = |name, id| info(name, id, v1::Role::Super, "127.0.0.1:1");
     let join = |cluster: &str, node: v1::NodeInfo| v1::JoinRequest {
         cluster_id: cluster.to_owned(),
@@ -36,7 +36,7 @@ async fn join_with_a_wrong_identity_is_refused_without_effect() {
     }
     let after = one.node.raft.members(TIMEOUT).await.unwrap();
     assert_eq!((after.position, after.hash), (before.position, before.hash));
-    assert_eq!(one.node.index.records(), records);
+    assert_eq!(one.node.index.member_entries(), entries);
     for id in [2, 3, 4] {
         assert_eq!(one.node.raft.find_address(shoal_proto::NodeId(id)), None);
     }

@@ -270,7 +270,7 @@ mod tests {
 
     #[test]
     fn missing_and_unsafe_variables_are_errors() {
-        for (cloud, variables, part) in [
+        for (cloud, variables, phrase) in [
             (CloudIdentity::Aws, "AWS_ROLE_ARN=r".to_owned(), "AWS_WEB_IDENTITY_TOKEN_FILE"),
             (CloudIdentity::Aws, format!("{POD_IDENTITY}=http://a.test/"), "FULL_URI is invalid"),
             (CloudIdentity::Aws, format!("{POD_IDENTITY}=https://a:hunter2@a.test"), "is invalid"),
@@ -278,7 +278,7 @@ mod tests {
             (CloudIdentity::Azure, "AZURE_CLIENT_ID=c".to_owned(), "no AZURE_TENANT_ID"),
         ] {
             let error = enable(cloud, "a.test", &variables).unwrap_err();
-            assert!(error.contains(part) && !error.contains("hunter2"), "{error}");
+            assert!(error.contains(phrase) && !error.contains("hunter2"), "{error}");
         }
     }
 }

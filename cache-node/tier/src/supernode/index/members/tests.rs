@@ -35,7 +35,7 @@ fn a_name_under_a_new_id_replaces_the_old_member() {
     members.put(1, &put(5, "a", 10));
     let changed = members.put(2, &put(6, "a", 11)).unwrap();
     assert_eq!(changed, ChangedMembers { nodes: vec![NodeId(5), NodeId(6)], renamed: false });
-    assert_eq!(members.records().count(), 1);
+    assert_eq!(members.entries().count(), 1);
 }
 
 #[test]
@@ -57,7 +57,7 @@ fn members_are_bounded() {
     members.down(90_001, &down(7, 7)).unwrap();
     let changed = members.put(90_002, &put(99_999, "late", 1)).unwrap();
     assert_eq!(changed.nodes, [NodeId(7), NodeId(99_999)]);
-    assert_eq!(members.records().count(), MEMBERS_MAX);
+    assert_eq!(members.entries().count(), MEMBERS_MAX);
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn members_that_are_down_are_bounded() {
     for id in 1..=count {
         members.down(1_000 + id, &down(id, id)).unwrap();
     }
-    assert_eq!(members.records().count(), DOWN_MEMBERS_MAX);
+    assert_eq!(members.entries().count(), DOWN_MEMBERS_MAX);
     assert!(members.get(NodeId(1)).is_none());
 }
 
@@ -136,7 +136,7 @@ fn removals_from_before_a_restart_are_not_known() {
     members.put(2, &put(2, "n2", 2)).unwrap();
     members.put(3, &put(3, "n1", 3)).unwrap();
     let mut again = MemberTable::default();
-    members.records().for_each(|record| again.restore(record.into()).unwrap());
+    members.entries().for_each(|entry| again.restore(entry.into()).unwrap());
     assert!(!members.since(2).from_scratch && again.since(2).from_scratch);
     assert!(!again.since(3).from_scratch, "nothing has changed since then");
     assert_eq!(again.epoch(), members.epoch());

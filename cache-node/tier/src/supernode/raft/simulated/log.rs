@@ -250,8 +250,8 @@ pub(super) struct SimLogStore {
 
 impl SimLogStore {
     /// Opens the log. As in production, this fails if its end was lost.
-    pub(super) fn open(parts: &SimRaftSetup, pace: SharedPace) -> Result<Self, String> {
-        let disk = parts.log.clone();
+    pub(super) fn open(setup: &SimRaftSetup, pace: SharedPace) -> Result<Self, String> {
+        let disk = setup.log.clone();
         // The writes of a killed process survive, and opening a database makes them durable.
         disk.sync(u64::MAX);
         {
@@ -264,12 +264,12 @@ impl SimLogStore {
         }
         let (syncs, waiting) = Types::mpsc(SYNCS_MAX);
         let syncing = disk.clone();
-        let is_blind = parts.planted == Some(PlantedBug::HungDiskUnnoticed);
+        let is_blind = setup.planted == Some(PlantedBug::HungDiskUnnoticed);
         let pace = if is_blind { SharedPace::new(pace.now_ms) } else { pace };
         Types::spawn(async move { sync_all(&syncing, waiting, pace).await });
-        let host = parts.id;
-        let planted = parts.planted;
-        Ok(Self { disk, syncs, host, observer: Arc::clone(&parts.observer), planted })
+        let host = setup.id;
+        let planted = setup.planted;
+        Ok(Self { disk, syncs, host, observer: Arc::clone(&setup.observer), planted })
     }
 
     async fn submit(&self, upto: u64, done: FlushCallback) -> io::Result<()> {

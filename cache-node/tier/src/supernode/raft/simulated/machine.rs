@@ -34,7 +34,7 @@ const FENCES: &str = "fences";
 type SnapshotOf = openraft::alias::SnapshotOf<Types, Arc<SimSnapshot>>;
 type IndexRow = (usize, Box<[u8]>, Box<[u8]>);
 
-/// A complete state: the applied position, and every record with the number of its column family.
+/// A complete state: the applied position, and every row with the number of its column family.
 pub(in crate::supernode) struct SimSnapshot {
     pub(super) applied: v1::AppliedState,
     pairs: Vec<IndexRow>,
@@ -228,8 +228,8 @@ impl StateProbe {
 
 impl SimStateMachine {
     /// Rebuilds the state from the disk.
-    pub(super) fn open(parts: &SimRaftSetup, report: AppliedCallback) -> Result<Self, String> {
-        let disk = parts.state.clone();
+    pub(super) fn open(setup: &SimRaftSetup, report: AppliedCallback) -> Result<Self, String> {
+        let disk = setup.state.clone();
         let (db, applied) = {
             let mut image = disk.lock();
             // Opening a database makes all earlier writes durable.
@@ -248,10 +248,10 @@ impl SimStateMachine {
         report(position(&applied));
         let applied = Mutex::new(applied);
         let state = Arc::new(SimState { disk, index: Arc::new(index), applied });
-        let host = parts.id;
-        let planted = parts.planted;
-        let observer = Arc::clone(&parts.observer);
-        let log = parts.log.clone();
+        let host = setup.id;
+        let planted = setup.planted;
+        let observer = Arc::clone(&setup.observer);
+        let log = setup.log.clone();
         Ok(Self { state, meta, log, report, host, observer, planted })
     }
 

@@ -83,7 +83,7 @@ pub(in crate::supernode) trait Observer: Send + Sync {
     fn installed(&self, host: u64, index: u64);
 }
 
-/// The parts of one super-node's consensus.
+/// The components of one super-node's consensus.
 pub(in crate::supernode) struct SimRaftSetup {
     pub(in crate::supernode) id: u64,
     pub(in crate::supernode) log: LogDisk,
@@ -141,9 +141,9 @@ pub(in crate::supernode) struct SimRaft {
 impl SimRaft {
     /// Starts the consensus; must be called within its process.
     pub(in crate::supernode) async fn start(
-        parts: SimRaftSetup,
+        setup: SimRaftSetup,
     ) -> Result<(Self, Arc<Index>), String> {
-        let every = parts.snapshot_every;
+        let every = setup.snapshot_every;
         let keep = every / 2;
         let lag = every * 2;
         let compaction = Compaction { every, keep, lag, ..Compaction::default() };
@@ -153,13 +153,13 @@ impl SimRaft {
         settings.install_snapshot_timeout = 5_000;
         settings.snapshot_policy = SnapshotPolicy::LogsSinceLast(every);
         let (sender, applied) = Types::watch_channel(0);
-        if parts.planted == Some(PlantedBug::RestoredFollowerIgnored) {
+        if setup.planted == Some(PlantedBug::RestoredFollowerIgnored) {
             settings.allow_log_reversion = Some(false);
         }
         let pace = SharedPace::new(|| now_us() / 1_000);
-        let log = log::SimLogStore::open(&parts, pace.clone())?;
+        let log = log::SimLogStore::open(&setup, pace.clone())?;
         let machine = machine::SimStateMachine::open(
-            &parts,
+            &setup,
             Box::new(move |at| {
                 // Sending fails if there is no receiver, which is fine.
                 let _ = sender.send(at);
@@ -170,25 +170,25 @@ impl SimRaft {
         let answered = network::AnsweredHeartbeats::default();
         let network = network::SimRaftNetwork {
             answered: Arc::clone(&answered),
-            me: parts.id,
-            transport: Arc::clone(&parts.transport),
+            me: setup.id,
+            transport: Arc::clone(&setup.transport),
             pace: pace.clone(),
-            planted: parts.planted,
+            planted: setup.planted,
         };
-        let core = SimRaftCore::new(parts.id, Arc::new(settings), network, log, machine).await;
+        let core = SimRaftCore::new(setup.id, Arc::new(settings), network, log, machine).await;
         let core = core.map_err(|error| error.to_string())?;
         let pacemaker = Pacemaker::new(core.clone(), pace).await.map_err(|error| error.message)?;
-        let mut rng = parts.rng;
-        let planted = parts.planted;
+        let mut rng = setup.rng;
+        let planted = setup.planted;
         Types::spawn(Arc::clone(&pacemaker).run(move || rng.next().to_le_bytes()[0]));
         let raft = Self {
-            id: parts.id,
+            id: setup.id,
             core,
             pacemaker,
             planted,
             answered,
             applied,
-            observer: parts.observer,
+            observer: setup.observer,
             probe,
         };
         Ok((raft, index))

@@ -153,13 +153,13 @@ async fn a_disk_that_fails_stops_the_super_node() {
     one.kill().await;
 }
 
-/// Measures how long applying stalls while a snapshot of many records is built. Run it by hand with
+/// Measures how long applying stalls while a snapshot of many rows is built. Run it by hand with
 /// `SHOAL_TEST_RECORDS=10000000 cargo test --release -- --ignored longest_pause --nocapture`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "a measurement that takes minutes"]
 async fn the_longest_pause_of_applies_beside_a_snapshot() {
     const CHANGES: u64 = 512;
-    let records: u64 =
+    let rows: u64 =
         std::env::var("SHOAL_TEST_RECORDS").map_or(1_000_000, |text| text.parse().unwrap());
     let directory = TempDir::new().unwrap();
     let (mut machine, state) = machine(directory.path()).unwrap();
@@ -182,7 +182,7 @@ async fn the_longest_pause_of_applies_beside_a_snapshot() {
     };
     let started = clock::monotonic();
     let mut index = 8;
-    while index * CHANGES < records {
+    while index * CHANGES < rows {
         apply(&mut machine, (index..index + 8).map(holders)).await;
         index += 8;
     }

@@ -101,14 +101,14 @@ async fn kills_lose_nothing_acknowledged() {
 }
 
 /// A log that can reproduce its directory as of the last sync.
-struct PowerCutLog {
+struct PowerLossLog {
     directory: TempDir,
     /// Lengths of the files when they were last synced.
     lengths: Arc<Mutex<Vec<(PathBuf, u64)>>>,
     db: Arc<TrackedDb>,
 }
 
-impl PowerCutLog {
+impl PowerLossLog {
     fn new() -> (Self, LogStore) {
         let directory = TempDir::new().unwrap();
         let path = directory.path().join("log");
@@ -119,7 +119,7 @@ impl PowerCutLog {
         let store = LogStore::open_with(&path, &identity(1), metrics(), |db| {
             opened = Some(Arc::clone(&db));
             Box::new(move || {
-                // Everything that is written before this sync survives a later power cut.
+                // Everything that is written before this sync survives a later power loss.
                 let found = fs::read_dir(&log_path).unwrap().map(|entry| entry.unwrap());
                 let lengths = found.map(|entry| (entry.path(), entry.metadata().unwrap().len()));
                 let lengths: Vec<_> = lengths.collect();
@@ -131,9 +131,9 @@ impl PowerCutLog {
         (Self { directory, lengths, db: opened.unwrap() }, store.unwrap())
     }
 
-    /// Copies the directory as it would be after a power cut that keeps `torn` bytes of the
+    /// Copies the directory as it would be after a power loss that keeps `torn` bytes of the
     /// unsynced data.
-    fn power_cut(&self, note: &[u8], torn: u64) -> TempDir {
+    fn lose_power(&self, note: &[u8], torn: u64) -> TempDir {
         let copy = TempDir::new().unwrap();
         copy_directory(self.directory.path(), copy.path());
         fs::write(copy.path().join("log.note"), note).unwrap();
@@ -154,9 +154,9 @@ impl PowerCutLog {
 }
 
 #[tokio::test]
-async fn a_power_cut_loses_only_what_was_not_acknowledged() {
-    let (synced, mut store) = PowerCutLog::new();
-    // The note is never synced: after a power cut it may be as it was at any time since the start.
+async fn a_power_loss_loses_only_what_was_not_acknowledged() {
+    let (synced, mut store) = PowerLossLog::new();
+    // The note is never synced: after a power loss it may be as it was at any time since the start.
     let mut notes = vec![synced.note()];
     for round in 1..=6 {
         store.save_vote(&Vote::new(round, 2)).await.unwrap();
@@ -166,7 +166,7 @@ async fn a_power_cut_loses_only_what_was_not_acknowledged() {
         store.save_committed(Some(entry(round, round * 5 - 1).log_id)).await.unwrap();
         for note in &notes {
             for torn in [0, 1, 7, 20, 4096] {
-                let copy = synced.power_cut(note, torn);
+                let copy = synced.lose_power(note, torn);
                 let mut again = log(copy.path(), 1).unwrap();
                 let mut reader = again.get_log_reader().await;
                 assert_eq!(reader.read_vote().await.unwrap(), Some(Vote::new(round, 2)));
@@ -175,8 +175,8 @@ async fn a_power_cut_loses_only_what_was_not_acknowledged() {
             }
         }
     }
-    // Losing data that the note records as synced is an error: no power cut explains it.
-    let copy = synced.power_cut(&synced.note(), 0);
+    // Losing data that the note records as synced is an error: no power loss explains it.
+    let copy = synced.lose_power(&synced.note(), 0);
     let path = synced.lengths.lock().iter().find_map(|(path, length)| {
         let name = path.strip_prefix(synced.directory.path()).unwrap();
         path.extension().is_some_and(|e| e == "log").then(|| (copy.path().join(name), *length))
@@ -188,14 +188,14 @@ async fn a_power_cut_loses_only_what_was_not_acknowledged() {
 
 #[tokio::test]
 async fn a_truncation_is_not_mistaken_for_lost_entries() {
-    let (synced, mut store) = PowerCutLog::new();
+    let (synced, mut store) = PowerLossLog::new();
     store.save_vote(&Vote::new(1, 2)).await.unwrap();
     store.blocking_append((0..=9).map(|index| entry(1, index))).await.unwrap();
     store.truncate_after(Some(entry(1, 4).log_id)).await.unwrap();
-    let after_cut = synced.note();
+    let after_loss = synced.note();
     store.blocking_append((5..=6).map(|index| entry(1, index))).await.unwrap();
-    for note in [after_cut, synced.note()] {
-        let copy = synced.power_cut(&note, 0);
+    for note in [after_loss, synced.note()] {
+        let copy = synced.lose_power(&note, 0);
         let mut again = log(copy.path(), 1).unwrap();
         let last = again.get_log_state().await.unwrap().last_log_id;
         assert_eq!(last, Some(entry(1, 6).log_id));
@@ -204,8 +204,8 @@ async fn a_truncation_is_not_mistaken_for_lost_entries() {
 
 /// The removal of a table is durable at once, whatever else was written before it.
 #[tokio::test]
-async fn a_power_cut_after_a_purge_leaves_no_hole() {
-    let (synced, mut store) = PowerCutLog::new();
+async fn a_power_loss_after_a_purge_leaves_no_hole() {
+    let (synced, mut store) = PowerLossLog::new();
     store.save_vote(&Vote::new(1, 2)).await.unwrap();
     store.blocking_append((0..=5).map(|index| entry(1, index))).await.unwrap();
     // Move the entries into a table that a purge removes as a whole.
@@ -216,7 +216,7 @@ async fn a_power_cut_after_a_purge_leaves_no_hole() {
     assert!(tables() > 0);
     store.purge(entry(1, 5).log_id).await.unwrap();
     assert_eq!(tables(), 0, "the purge removes no table: the test proves nothing");
-    let copy = synced.power_cut(&synced.note(), 0);
+    let copy = synced.lose_power(&synced.note(), 0);
     let mut again = log(copy.path(), 1).unwrap();
     let state = again.get_log_state().await.unwrap();
     assert_eq!(state.last_purged_log_id, Some(entry(1, 5).log_id));

@@ -107,13 +107,13 @@ async fn a_damaged_log_is_refused_unless_its_content_is_intact() {
                 bytes[usize::try_from(at).unwrap()] ^= 0x10;
                 fs::write(path, bytes).unwrap();
             };
-            let cut = |path: &Path| {
+            let truncate = |path: &Path| {
                 fs::File::options().write(true).open(path).unwrap().set_len(at).unwrap();
             };
             let what = format!("byte {at} flipped");
             refused += u32::from(damage_and_open(good.path(), &name, &what, flip).await);
             let what = format!("all after {at} cut");
-            refused += u32::from(damage_and_open(good.path(), &name, &what, cut).await);
+            refused += u32::from(damage_and_open(good.path(), &name, &what, truncate).await);
             cases += 2;
         }
         let remove = |path: &Path| fs::remove_file(path).unwrap();

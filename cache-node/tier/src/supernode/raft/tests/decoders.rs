@@ -1,4 +1,4 @@
-//! Decodes arbitrary bytes as Raft messages and stored records. Each must be parsed or rejected
+//! Decodes arbitrary bytes as Raft messages and stored rows. Each must be parsed or rejected
 //! without a panic, and parsed values must round-trip.
 
 use std::path::Path;

@@ -28,7 +28,7 @@ use crate::trace::{self, KeyValue, Span, SpanKind, Trace};
 /// Longest recorded method name, in bytes.
 const METHOD_BYTES_MAX: usize = 64;
 
-/// The record of a running call.
+/// The trace of a running call.
 struct TracedCall {
     span: Option<Span>,
     /// On the called side: where refusals are recorded, the caller, and the method.
@@ -61,7 +61,7 @@ impl TracedCall {
     fn follow(mut self, mut response: Response<Body>) -> Response<RecordedBody> {
         super::unbuffered::install_body(&mut response);
         self.read(response.headers());
-        response.map(|body| RecordedBody { body, record: self })
+        response.map(|body| RecordedBody { body, traced: self })
     }
 }
 
@@ -93,7 +93,7 @@ pub(super) enum Side {
 }
 
 impl Side {
-    /// Begins the record of a call. The called side reads the trace from the request's metadata.
+    /// Begins the trace of a call. The called side reads the trace from the request's metadata.
     fn begin(&self, request: &mut Request<Body>) -> TracedCall {
         match self {
             Self::Calling(member) => {
@@ -151,8 +151,8 @@ where
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        let mut record = self.side.begin(&mut request);
-        let within = record.span.as_ref().map(|span| span.trace().clone());
+        let mut traced = self.side.begin(&mut request);
+        let within = traced.span.as_ref().map(|span| span.trace().clone());
         let response = self.inner.call(request);
         Box::pin(async move {
             let result = match within {
@@ -160,9 +160,9 @@ where
                 None => response.await,
             };
             if result.is_err() {
-                record.end(&Status::unavailable(""));
+                traced.end(&Status::unavailable(""));
             }
-            result.map(|response| record.follow(response))
+            result.map(|response| traced.follow(response))
         })
     }
 }
@@ -178,10 +178,10 @@ fn caller_name(extensions: &Extensions) -> String {
     certified.or_else(address).unwrap_or_else(|| "unknown".to_owned())
 }
 
-/// A response body that ends the record of its call.
+/// A response body that ends the trace of its call.
 pub struct RecordedBody {
     body: Body,
-    record: TracedCall,
+    traced: TracedCall,
 }
 
 impl HttpBody for RecordedBody {
@@ -192,7 +192,7 @@ impl HttpBody for RecordedBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        let trace = self.record.span.as_ref().map(|span| span.trace().clone());
+        let trace = self.traced.span.as_ref().map(|span| span.trace().clone());
         let mut poll = || Pin::new(&mut self.body).poll_frame(context);
         let polled = match trace {
             Some(trace) => trace.enter(poll),
@@ -201,11 +201,11 @@ impl HttpBody for RecordedBody {
         match &polled {
             Poll::Ready(Some(Ok(frame))) => {
                 if let Some(trailers) = frame.trailers_ref() {
-                    self.record.read(trailers);
+                    self.traced.read(trailers);
                 }
             }
-            Poll::Ready(Some(Err(status))) => self.record.end(status),
-            Poll::Ready(None) => self.record.span = None,
+            Poll::Ready(Some(Err(status))) => self.traced.end(status),
+            Poll::Ready(None) => self.traced.span = None,
             Poll::Pending => {}
         }
         polled
