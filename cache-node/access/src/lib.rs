@@ -1,8 +1,6 @@
 //! Decides what a client may get if its origin authorises each client, or if the content is pinned. It
 //! also gives the engine its [`Source`](shoal_objects::Source) for every request.
 //!
-//! A module uses only those below it in this table.
-//!
 //! | module | purpose |
 //! |---|---|
 //! | `public` | finds out and records what guests may read |

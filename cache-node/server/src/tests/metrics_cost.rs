@@ -1,7 +1,7 @@
 //! Measures the cost of metrics per request and per scrape.
 //!
 //! ```text
-//! cargo test --workspace --locked --lib edge::tests::metrics_cost -- --ignored --nocapture
+//! cargo test --workspace --locked --lib tests::metrics_cost -- --ignored --nocapture
 //! ```
 
 use std::hint::black_box;
