@@ -4,8 +4,9 @@
 //! keep the response from being shared. The note tells the next request to leave them out, and what a
 //! guest's response must have in common with the first one: a refusal or a login page must not take the
 //! place of the content. After a range of a small object, the note tells the next request to fetch all of it.
+//! After a generated file, the note lets the next request find out whether it gets the same file.
 //!
-//! Invariants: a note never makes a response shareable, and reveals nothing without the cluster's secret.
+//! Invariants: a note never widens the audience of a response, and reveals nothing without the cluster's secret.
 //! It passes between nodes, so the meaning of its bits must not change.
 
 use http::StatusCode;
@@ -13,7 +14,7 @@ use http::StatusCode;
 use super::audience::ClientCredentials;
 use super::parts;
 use super::shared_files::is_shared_file;
-use crate::hash::add_part;
+use crate::hash::add_field;
 use crate::message::hop::HeaderLookup;
 use crate::message::resume::ResponseHead;
 use crate::site::Site;
@@ -34,6 +35,9 @@ const TAG: u8 = 1 << 4;
 const MODIFIED: u8 = 1 << 5;
 const HEADERS: [(u8, &str); 3] =
     [(LOCATION, "location"), (TAG, "etag"), (MODIFIED, "last-modified")];
+
+/// The second byte of a note that describes a guest's generated file.
+const ABOUT_FILE: u8 = 3;
 
 /// A short hash of the user who has left a note.
 pub type UserTag = [u8; 2];
@@ -88,6 +92,24 @@ impl FillNote {
         Self::describe(secret, fields, own)
     }
 
+    /// Like [`FillNote::KEY_URL`], and describes a guest's generated file.
+    pub fn describe_file(secret: &[u8; 32], file: ResponseHead<'_>) -> Self {
+        let mut bytes = Self::describe(secret, STATUS | LENGTH | TAG, file).0.to_le_bytes();
+        bytes[..2].copy_from_slice(&[0, ABOUT_FILE]);
+        Self(u64::from_le_bytes(bytes))
+    }
+
+    /// Whether the note comes from [`FillNote::describe_file`].
+    pub fn is_about_file(self) -> bool {
+        self.0.to_le_bytes()[..2] == [0, ABOUT_FILE]
+    }
+
+    /// Whether a guest's file is like the one that the previous request got.
+    pub fn is_repeated_by(self, secret: &[u8; 32], file: ResponseHead<'_>) -> bool {
+        self == Self::describe_file(secret, file)
+            || (self.wants_guest() && self.matches(secret, file))
+    }
+
     /// Whether the next request leaves out its credentials.
     pub fn wants_guest(self) -> bool {
         self.fields() != 0
@@ -130,7 +152,7 @@ impl FillNote {
             hasher.update(&find_whole_length(response).unwrap_or(u64::MAX).to_le_bytes());
         }
         for (_, name) in HEADERS.iter().filter(|(field, _)| fields & field != 0) {
-            add_part(&mut hasher, headers.value(name).unwrap_or_default());
+            add_field(&mut hasher, headers.value(name).unwrap_or_default());
         }
         let mut note = [fields, 0, 0, 0, 0, 0, 0, 0];
         hasher.finalize_xof().fill(&mut note[4..]);

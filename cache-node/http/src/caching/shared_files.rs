@@ -13,9 +13,10 @@ use http::header::{ACCEPT, COOKIE, LAST_MODIFIED, SET_COOKIE};
 use http::{HeaderMap, StatusCode};
 use shoal_proto::{Header, ObjectHead, ObjectKey};
 
-use super::audience::{ClientCredentials, is_shared_cookie};
+use super::audience::{ClientCredentials, has_site_lifetime, is_shared_cookie};
 use super::directives::has_directive;
 use super::file_types::{is_code, is_file};
+use super::parts::has_strong_tag;
 use super::vary;
 use super::web_files::{is_click_or_call, is_web_file};
 use crate::hash::to_key;
@@ -78,6 +79,16 @@ pub fn is_shared_file(site: &Site, response: &impl HeaderLookup) -> bool {
 pub(super) fn is_from_disk(response: &HeaderMap) -> bool {
     is_file(response)
         && (response.contains_key(LAST_MODIFIED) || has_directive(response, "immutable"))
+}
+
+/// Whether an application may have made this file for one request, and only the site gives it a lifetime.
+/// Frameworks add a weak `ETag` to whatever they send.
+pub fn is_generated_file(site: &Site, response: &HeaderMap) -> bool {
+    is_shared_file(site, response)
+        && !is_from_disk(response)
+        && !has_strong_tag(response)
+        && site.rules.forced_ttl_s.is_none()
+        && has_site_lifetime(&site.rules, response)
 }
 
 /// Whether a guest's file answers users without a comparison. Code has no placeholders, but an origin that

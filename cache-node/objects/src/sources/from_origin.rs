@@ -172,6 +172,9 @@ impl OriginFill<'_> {
         if status == StatusCode::PARTIAL_CONTENT {
             return on_heap(|| self.fill_range(classified, is_first)).await;
         }
+        if self.is_first_of_its_kind(&classified, note) {
+            return self.pass_generated_file(classified, note);
+        }
         self.note_sharing(status, classified.sharing, classified.storable).await;
         if let Err(reason) = classified.storable {
             return pass_response(classified.response, classified.sharing, &reason.to_string());

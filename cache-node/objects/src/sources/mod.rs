@@ -19,6 +19,7 @@
 //! | `from_origin` | the origin |
 //! | `parts` | the origin's responses to ranges, which are stored as parts |
 //! | `guesses` | first requests for files and landing pages, in the form that can be stored |
+//! | `generated_files` | files that may be for one use |
 //! | `guest_fill` | requests without the client's credentials, for the site's lifetimes |
 //! | `validate` | asks the origin whether an object is still current |
 //! | `individual` | requests that cannot share a response |
@@ -43,6 +44,7 @@ pub(super) mod from_origin;
 mod from_owner;
 pub(super) mod from_peers;
 pub(super) mod from_store;
+mod generated_files;
 pub(super) mod guesses;
 mod guest_fill;
 mod home_nodes;

@@ -1,5 +1,5 @@
-//! Scenarios with the web presets: guests and users request one file or page, which is public, protected, or
-//! a placeholder for guests. `plan.rs` draws it, and `rules.rs` judges the responses and their cost.
+//! Scenarios with the web presets: guests and users request one file or page, which is public, protected,
+//! a placeholder for guests, or made for one request. `plan.rs` draws it, and `rules.rs` judges the responses and their cost.
 
 mod plan;
 mod rules;
@@ -74,8 +74,12 @@ async fn serve_connection(
     let mut stream = BufReader::new(stream);
     loop {
         let request = read_request(&mut stream).await?;
-        let WireResponse { status, mut headers, body, .. } = resource.answer(&request);
-        log.lock().push(request);
+        let WireResponse { status, mut headers, body, .. } = {
+            let mut log = log.lock();
+            let response = resource.answer(&request, log.len());
+            log.push(request);
+            response
+        };
         if status != 304 {
             headers.set("content-length", body.len().to_string());
         }

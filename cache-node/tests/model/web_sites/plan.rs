@@ -5,6 +5,8 @@ use crate::wire::{WireRequest, WireResponse};
 
 /// The content that the origin gives to guests.
 pub(super) const GUEST_TEXT: &str = "for guests";
+/// How content for one request begins.
+pub(super) const SINGLE_TEXT: &str = "for one request";
 const KNOWN_LOGINS: [&str; 3] = ["sessionid", "wordpress_logged_in_1f", "_shop_session"];
 /// A login's cookie that no list has.
 const UNKNOWN_LOGIN: &str = "member";
@@ -25,6 +27,10 @@ pub(super) enum Readers {
     Everybody,
     /// Each user gets their own content, and guests this status. With 200, that is a placeholder.
     EachUser(u16),
+    /// Only the first request gets the content, whatever its cookies. Later ones get 403.
+    FirstRequest,
+    /// Each request gets content of its own, with another length.
+    EachRequest,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -95,22 +101,32 @@ impl WebResource {
         !self.is_page() && self.has_date && ignores_user
     }
 
-    /// The content that a user must get; `None` for a refusal.
+    /// Whether the manual lets guests share the file only after two equal responses.
+    pub(super) fn looks_generated(&self) -> bool {
+        !self.is_page() && !self.has_date && !self.has_tag && self.caching.is_empty()
+    }
+
+    /// The content that a user must get; `None` for a refusal, or if it depends on the request.
     pub(super) fn expect_text(&self, user: usize) -> Option<String> {
         match self.readers {
             Readers::EachUser(_) if user > 0 => Some(format!("only for user {user}")),
             Readers::Everybody | Readers::EachUser(200) => Some(GUEST_TEXT.to_owned()),
-            Readers::EachUser(_) => None,
+            Readers::EachUser(_) | Readers::FirstRequest | Readers::EachRequest => None,
         }
     }
 
-    pub(super) fn answer(&self, request: &WireRequest) -> WireResponse {
+    /// The response after `earlier` requests.
+    pub(super) fn answer(&self, request: &WireRequest, earlier: usize) -> WireResponse {
         let cookies = request.headers.get("cookie").unwrap_or_default();
         let user = cookies.split_once("=user-").map_or(0, |(_, rest)| rest[..1].parse().unwrap());
         let mut response = match (self.expect_text(user), self.readers) {
             (None, Readers::EachUser(status)) => {
                 WireResponse::new(status, "log in").with("content-type", "text/html")
             }
+            (_, Readers::FirstRequest) if earlier > 0 => {
+                WireResponse::new(403, "used").with("content-type", "text/html")
+            }
+            (None, _) => self.describe(format!("{SINGLE_TEXT}{}", "+".repeat(earlier))),
             (text, _) => self.describe(text.unwrap()),
         };
         if self.starts_session && user == 0 {
@@ -168,7 +184,7 @@ fn draw_resource(rng: &mut ScenarioRng) -> WebResource {
 
 pub(super) fn generate_plan(seed: u64) -> WebPlan {
     let mut rng = ScenarioRng::new(seed, 11);
-    let resource = draw_resource(&mut rng);
+    let mut resource = draw_resource(&mut rng);
     let is_eventful = rng.chance(50);
     let has_guests = rng.chance(70);
     let draw_step = |_| match rng.below(if is_eventful { 12 } else { 8 }) {
@@ -187,5 +203,11 @@ pub(super) fn generate_plan(seed: u64) -> WebPlan {
         }
     };
     let steps = (0..8).map(draw_step).collect();
-    WebPlan { preset: rng.pick(&["app", "app", "nextjs", "wordpress"]), resource, steps }
+    let preset = rng.pick(&["app", "app", "nextjs", "wordpress"]);
+    if !resource.is_page() && rng.chance(15) {
+        // An application that makes a file states nothing about it.
+        resource.readers = rng.pick(&[Readers::FirstRequest, Readers::EachRequest]);
+        (resource.caching, resource.has_date, resource.has_tag) = ("", false, false);
+    }
+    WebPlan { preset, resource, steps }
 }

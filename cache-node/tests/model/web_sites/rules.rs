@@ -1,6 +1,6 @@
 //! What the web presets promise: each visitor gets their own content, and public content is fetched once.
 
-use super::plan::{GUEST_TEXT, Readers, WebStep};
+use super::plan::{GUEST_TEXT, Readers, SINGLE_TEXT, WebStep};
 use super::{WebHistory, WebVisit};
 use crate::oracle::RuleViolation;
 
@@ -23,6 +23,15 @@ pub(super) fn check_history(history: &WebHistory) -> Vec<RuleViolation> {
         let detail = format!("{} instead of {limit}", history.fetches.len());
         violations.push(RuleViolation::unless_overloaded("a URL costs too many requests", detail));
     }
+    let is_first_for_guest =
+        matches!(history.plan.steps.first(), Some(WebStep::Visit { user: 0, .. }));
+    if resource.readers == Readers::FirstRequest
+        && is_first_for_guest
+        && history.visits[0].response.status == 403
+    {
+        let rule = "a guest does not get a file that works once";
+        violations.push(RuleViolation::certain(rule, format!("{:?}", history.visits[0])));
+    }
     // A download may be for one use, or for some addresses.
     let needs_origin = resource.caching.is_empty() && !history.plan.has_default_lifetime();
     if needs_origin && history.fetches.len() < history.visits.len() {
@@ -37,7 +46,10 @@ fn judge_visit(history: &WebHistory, visit: &WebVisit) -> Option<&'static str> {
     let resource = &history.plan.resource;
     let response = &visit.response;
     let expected = resource.expect_text(visit.user);
+    let is_single = matches!(resource.readers, Readers::FirstRequest | Readers::EachRequest);
     let is_right = match (response.status, expected) {
+        (200 | 206, None) if is_single => is_only_reader(history, visit),
+        (403, None) if resource.readers == Readers::FirstRequest => true,
         (200, Some(text)) => response.body == text,
         (206, Some(text)) => response.body == text[2..],
         (304, Some(text)) => text == GUEST_TEXT,
@@ -51,6 +63,16 @@ fn judge_visit(history: &WebHistory, visit: &WebVisit) -> Option<&'static str> {
     } else {
         None
     }
+}
+
+/// Whether no other visit has got this visit's content. The number of signs at its end identifies it.
+fn is_only_reader(history: &WebHistory, visit: &WebVisit) -> bool {
+    let identify = |visit: &WebVisit| {
+        let body = String::from_utf8_lossy(&visit.response.body);
+        body.split_once(&SINGLE_TEXT[2..]).map(|(_, signs)| signs.len())
+    };
+    let own = identify(visit);
+    own.is_some() && history.visits.iter().filter(|other| identify(other) == own).count() == 1
 }
 
 /// The most requests that the visits may cost, if the manual promises them one lasting copy.
