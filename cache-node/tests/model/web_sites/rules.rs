@@ -98,6 +98,7 @@ pub(super) fn limit_public_requests(history: &WebHistory) -> Option<usize> {
     let is_guessed = has_extension && !resource.accept.starts_with("text/html");
     Some(match (resource.looks_plain(), is_guest_first) {
         (true, _) if is_guest_first || is_guessed => 1,
+        (false, true) if resource.looks_generated() => COMPARED_FILE_REQUESTS_MAX + 1,
         (false, true) => COMPARED_FILE_REQUESTS_MAX,
         _ => 2,
     })
