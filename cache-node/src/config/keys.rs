@@ -170,7 +170,8 @@ keys! {
     "store.pin_percent", "store-pin-percent", "SHOAL_STORE_PIN_PERCENT", "PERCENT", "50";
     /// Format of log lines
     "log.format", "log-format", "SHOAL_LOG_FORMAT", "human|json", "human";
-    /// error, warn, info, debug or trace; or tracing directives
+    /// error, warn, info, debug or trace; or tracing directives. The default has the effect of
+    /// info,openraft=off
     "log.level", "log-level", "SHOAL_LOG_LEVEL", "LEVEL", "info,openraft=warn";
     /// Collector for traces, OTLP over gRPC: http://HOST:4317 or https:// [default: none]
     "telemetry.otlp.endpoint", "otlp-endpoint", "SHOAL_OTLP_ENDPOINT", "URL", "";

@@ -6792,9 +6792,7 @@ spec:
                 nullable: true
                 type: boolean
               rights:
-                description: >-
-                  How clients are identified and permissions are remembered, with `access =
-                  "origin"`.
+                description: What identifies clients and how their permissions are remembered.
                 nullable: true
                 properties:
                   credentialHeaders:

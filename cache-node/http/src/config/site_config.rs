@@ -227,7 +227,7 @@ pub struct SiteConfig {
     #[serde(default)]
     #[schemars(extend("x-manual" = "private-content.md"))]
     pub access: Access,
-    /// How clients are identified and permissions are remembered, with `access = "origin"`.
+    /// What identifies clients and how their permissions are remembered.
     #[serde(default)]
     #[schemars(extend("x-manual" = "private-content.md"))]
     pub rights: RightsConfig,
