@@ -52,7 +52,7 @@ test: ## Run the cache's unit tests and its main job on real clusters
 
 # What tests leave to look at is in target/artefacts, whether they pass or not.
 test-system: ## Run all checks except those of test; needs root
-	@ci/deps.sh http charts clients scripts
+	@ci/deps.sh http charts clients scripts e2e
 	@ci/artefacts.sh begin && trap ci/artefacts.sh EXIT && ci/tests.sh system
 
 test-all: test test-system ## Run test and test-system, as CI does

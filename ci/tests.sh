@@ -127,6 +127,7 @@ test_others() {
     step "earlier releases" ci/compat.sh
     programs shoal_store "$long"
     step "decisions of scripts" deploy/checks/decisions.sh
+    step "Helm guides" deploy/checks/guides.sh
     step clients deploy/checks/clients.sh --quick
 }
 
@@ -178,6 +179,6 @@ awk '{ passed += $4; failed += $6 } END { printf "%d passed, %d failed\n", passe
 [ "$level" = system ] || cat <<'END'
 
 Only `make test-all` runs: clippy, the other process tests, the simulation, the model, the operator,
-the load tester, earlier releases, charts, real clients, packages, images, licences and scripts.
+the load tester, earlier releases, charts, guides, real clients, packages, images, licences and scripts.
 END
 ! grep -q '^FAILED' "$work/steps"
