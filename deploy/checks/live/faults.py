@@ -18,7 +18,7 @@ import urllib.parse
 from beside import again_and_again, ask_anew, asking, by_line, many
 from ground import full_disk, lost_node, old_certificate
 from lab import BIN, SCRAPE_S, Link, Process, Trouble, eventually, fetch, free_port, with_key
-from overload import FLOOD_CLIENTS, starved_node
+from overload import starved_node
 from plane import ADMIN, CLUSTER, OPEN, POOL, UNREADABLE, WORKLOAD
 from wal import spoil_log
 
@@ -589,7 +589,7 @@ NODES = [
     (dead_origin, ["ShoalErrors", "ShoalOriginFailing"], "the origin is killed"),
     (overloaded_origin, ["ShoalErrors", "ShoalOriginFailing"], "the origin answers 503"),
     (throttling_origin, ["ShoalOriginThrottling"], "the origin answers 429"),
-    (starved_node, ["ShoalOverloaded"], f"{FLOOD_CLIENTS} clients at a node with a CPU limit"),
+    (starved_node, ["ShoalOverloaded"], "hundreds of clients at a node with a CPU limit"),
     (stuck_access_log, ["ShoalAccessLinesLost"], "an access log whose reader stands still"),
     (few_files, ["ShoalFileDescriptors"], f"{FEW_FILES} files allowed, idle connections"),
     (corrupt_disk, ["ShoalCorruptChunks"], "a bit turned over in every body on a disk"),

@@ -5,7 +5,7 @@ import os
 import pathlib
 from collections.abc import Iterator
 
-from lab import BIN, Member, Process, Trouble
+from lab import BIN, Member, Process, Trouble, eventually
 from stage import LONGEST_S, Stage
 
 CGROUPS = pathlib.Path("/sys/fs/cgroup")
@@ -13,9 +13,12 @@ CGROUPS = pathlib.Path("/sys/fs/cgroup")
 PERIOD_US = 100_000
 # With less, the node no longer answers scrapes in time.
 STARVED_CORES = 0.1
-# Each client waits for its response, so the queue is this long however fast the build is.
-FLOOD_CLIENTS = 600
-FLOOD_PATIENCE_S = 5
+# Each client waits for its response. A faster build or machine needs more of them to fall behind.
+CROWD_CLIENTS = 600
+CROWDS_MAX = 5
+CLIENT_PATIENCE_S = 5
+# A node that is behind begins to refuse after about eight seconds.
+REFUSAL_S_MAX = 20
 
 
 @contextlib.contextmanager
@@ -44,17 +47,26 @@ def limit_cpu(member: Member, cores: float) -> Iterator[None]:
         group.rmdir()
 
 
+def start_crowd(stage: Stage, node: Member, name: str) -> Process:
+    return Process(
+        [BIN / "shoal-loadtest", "run", "--edge", node.edge, "--closed", CROWD_CLIENTS,
+         "--prefix", name, "--objects", 1_000_000, "--popularity", "scan", "--sizes", "4KiB:1",
+         "--timeout", f"{CLIENT_PATIENCE_S}s", "--duration", f"{LONGEST_S}s"],
+        stage.lab.folder / f"{name}.log")
+
+
 @contextlib.contextmanager
 def starved_node(stage: Stage) -> Iterator[None]:
-    """A node with a tenth of a core gets more misses than it can serve."""
+    """A node with a tenth of a core gets more clients with misses, until it refuses some."""
     node = stage.demo.nodes[0]
-    with limit_cpu(node, STARVED_CORES):
-        flood = Process(
-            [BIN / "shoal-loadtest", "run", "--edge", node.edge, "--closed", FLOOD_CLIENTS,
-             "--prefix", "flood", "--objects", 1_000_000, "--popularity", "scan", "--sizes", "4KiB:1",
-             "--timeout", f"{FLOOD_PATIENCE_S}s", "--duration", f"{LONGEST_S}s"],
-            stage.lab.folder / "flood.log")
-        try:
-            yield
-        finally:
-            flood.end()
+
+    def count_refusals() -> float:
+        return node.figure("shoal_overload_refusals_total") or 0
+    before = count_refusals()
+    with limit_cpu(node, STARVED_CORES), contextlib.ExitStack() as crowds:
+        for number in range(CROWDS_MAX):
+            crowds.callback(start_crowd(stage, node, f"flood-{number}").end)
+            with contextlib.suppress(Trouble):
+                eventually("a refusal", lambda: count_refusals() > before, REFUSAL_S_MAX, every=2)
+                break
+        yield
