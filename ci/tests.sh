@@ -127,7 +127,6 @@ test_others() {
     step "earlier releases" ci/compat.sh
     programs shoal_store "$long"
     step "decisions of scripts" deploy/checks/decisions.sh
-    step "Helm guides" deploy/checks/guides.sh
     step clients deploy/checks/clients.sh --quick
 }
 
@@ -172,6 +171,8 @@ else
     step programs provide_programs
     run_side_by_side test_others test_clusters simulate check_deployment
     step installation deploy/packages/check.sh "$work/packages"
+    # Kubelets would starve beside the other clusters, and disturb them.
+    step "Helm guides" deploy/checks/guides.sh
 fi
 
 printf '\n' && cat "$work/steps" "$work/skipped" "$work/panics"
