@@ -103,10 +103,25 @@ impl<K: Copy + Eq + Hash> Policy<K> {
     }
 
     /// Removes and returns the next victim; `None` if all entries are held.
-    pub fn victim(&mut self, mut is_held: impl FnMut(&K) -> bool) -> Option<K> {
+    pub fn victim(&mut self, is_held: impl FnMut(&K) -> bool) -> Option<K> {
+        self.victim_of_shard(self.bytes, is_held)
+    }
+
+    /// Advances the clock to `now_bytes`. The shards of one cache thus agree on the age of an entry.
+    pub fn advance_to(&mut self, now_bytes: u64) {
+        self.ranking.advance(now_bytes.saturating_sub(self.ranking.now_bytes()));
+    }
+
+    /// Like [`Policy::victim`], for one shard of a cache that holds `cached_bytes`.
+    pub fn victim_of_shard(
+        &mut self,
+        cached_bytes: u64,
+        mut is_held: impl FnMut(&K) -> bool,
+    ) -> Option<K> {
         let entries = &self.entries[..];
-        let rank =
-            |at: usize| Some(self.ranking.rank(&entries[at].stamp, entries[at].bytes, self.bytes));
+        let rank = |at: usize| {
+            Some(self.ranking.rank(&entries[at].stamp, entries[at].bytes, cached_bytes))
+        };
         let at = self.ranking.select(entries.len(), rank, |at| is_held(&entries[at].key))?;
         let key = entries[at].key;
         self.ranking.on_evict(hash_key(&key), entries[at].stamp.uses(), entries.len());

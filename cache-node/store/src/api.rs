@@ -15,7 +15,7 @@ use super::object::{Hit, StoredObject};
 use super::shared::{Store, StoreState};
 use super::sizing::Sizing;
 use super::table::TableEntry;
-use super::{borrowed, charge, read, recover, room, write_recovery};
+use super::{borrowed, charge, recover, room, write_recovery};
 
 /// Most attempts of a lookup whose object changes meanwhile.
 const LOOKUPS_MAX: usize = 4;
@@ -55,7 +55,7 @@ impl Store {
             else {
                 return self.find_borrowed(key, is_use);
             };
-            let mut described = self.shared.find_cached_manifest(key, &found);
+            let mut described = self.shared.find_cached_manifest(key, found.version);
             if described.is_none() {
                 let key = *key;
                 let found = found.clone();
@@ -75,13 +75,15 @@ impl Store {
     /// Returns an object from memory if it has one chunk, is cached with its manifest, and `wanted`
     /// accepts its head. Counts a use only in that case. Never blocks, not even other callers.
     pub fn hit(&self, key: &ObjectKey, wanted: impl FnOnce(&ObjectHead) -> bool) -> Option<Hit> {
-        read(&self.shared.table).use_entry(key, 1, |entry| {
-            let Some(entry) = entry else { return self.hit_borrowed(key, wanted) };
-            let file = entry.absent.is_none().then_some(entry.file)?;
-            let (described, body) = self.shared.disk.memory.whole(file)?;
-            let source = ResponseSource::Memory;
-            wanted(described.manifest.head()).then_some(Hit { described, body, source })
-        })
+        let locked = self.shared.table.lock_key(key);
+        let Some(entry) = locked.entry() else { return self.hit_borrowed(key, wanted) };
+        let file = entry.absent.is_none().then_some(entry.file)?;
+        let (described, body) = self.shared.disk.memory.whole(file)?;
+        if !wanted(described.manifest.head()) {
+            return None;
+        }
+        locked.add_uses(1);
+        Some(Hit { described, body, source: ResponseSource::Memory })
     }
 
     /// Replaces a stored object's headers and freshness, and thus its manifest.
@@ -99,7 +101,7 @@ impl Store {
             };
             charge_bytes.saturating_sub(entry.bytes())
         };
-        let growth_bytes = read(&self.shared.table).get(&head.key).map_or(0, more);
+        let growth_bytes = self.shared.table.lock_key(&head.key).entry().map_or(0, more);
         let growth = self.shared.reserve(growth_bytes).await?;
         let manifest = borrowed::detach_headers(&manifest);
         let renew = move |shared: &Arc<StoreState>| {
@@ -138,7 +140,12 @@ impl Store {
     /// # Errors
     /// When the disk write fails.
     pub async fn set_mark(&self, mark: u64) -> Result<()> {
-        self.shared.run("store-mark", move |shared| shared.disk.catalog.set_mark(mark)).await
+        let set = move |shared: &Arc<StoreState>| {
+            // An object that is being evicted is no longer listed, but still has its row.
+            drop(shared.turns.wait_for_all());
+            shared.disk.catalog.set_mark(mark)
+        };
+        self.shared.run("store-mark", set).await
     }
 
     /// Lowers the mark to `upto` if it is higher, before further objects are stored. Must not be

@@ -15,7 +15,7 @@ use shoal_proto::{Manifest, ObjectHead, ObjectKey, Refresh};
 use super::body::Body;
 use super::memory::{BorrowedObject, CachedManifest, REPORTED_USES_MAX, copy_header_values};
 use super::shared::StoreState;
-use super::{FileId, Hit, Result, Store, StoredObject, read};
+use super::{FileId, Hit, Result, Store, StoredObject};
 
 impl StoreState {
     /// Offers an object to the memory cache, and opens it.
@@ -29,11 +29,11 @@ impl StoreState {
             chunks,
             uses: Arc::default(),
         };
-        let table = read(&self.table);
-        if table.get(&object.head().key).is_none() {
+        let locked = self.table.lock_key(&object.head().key);
+        if locked.entry().is_none() {
             self.disk.memory.put_borrowed(object.clone());
         }
-        drop(table);
+        drop(locked);
         self.open_borrowed(object)
     }
 
@@ -90,7 +90,7 @@ impl Store {
     /// Counts the uses of a copy that another node has borrowed; false if the disk lacks the object.
     pub fn add_uses(&self, key: &ObjectKey, count: u32) -> bool {
         let count = count.min(REPORTED_USES_MAX.into()) as u8;
-        read(&self.shared.table).use_entry(key, count, |entry| entry.map(|_| ())).is_some()
+        self.shared.table.lock_key(key).add_uses(count)
     }
 
     /// Drops the key's object if it is borrowed.

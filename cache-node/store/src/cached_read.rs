@@ -17,6 +17,7 @@ use shoal_base::metrics::ResponseSource;
 use shoal_proto::limits::CHUNK_BYTES_MIN;
 use shoal_proto::{ChunkHash, Manifest, ObjectHead, ObjectKey};
 
+use super::Store;
 use super::catalog::{Catalog, decode_manifest};
 use super::catalog_row::{Slot, has_own_file};
 use super::database::MANIFESTS;
@@ -24,8 +25,7 @@ use super::memory::CachedManifest;
 use super::object::{Hit, StoredObject};
 use super::page_cache::{read_cached, read_cached_file};
 use super::shared::StoreState;
-use super::table::ObjectLookup;
-use super::{Store, read};
+use super::table::EntryVersion;
 
 /// Longest body that is read on the caller's thread, in bytes; this takes about 0.1 ms.
 const CACHED_READ_BYTES_MAX: u64 = CHUNK_BYTES_MIN as u64;
@@ -39,20 +39,22 @@ impl Store {
         wanted: impl FnOnce(&ObjectHead) -> bool,
     ) -> Option<Hit> {
         let shared = &self.shared;
-        let found = read(&shared.table)
-            .get(key)
+        let found = shared
+            .table
+            .lock_key(key)
+            .entry()
             .filter(|entry| {
                 entry.absent.is_none() && shared.allows_cached_read(entry.length, entry.slot)
             })?
             .open(&shared.disk, &shared.budget);
-        let described = shared.find_cached_manifest(key, &found)?;
+        let described = shared.find_cached_manifest(key, found.version)?;
         if !wanted(described.manifest.head()) {
             return None;
         }
         let hash = described.manifest.hash(0)?;
         let object = StoredObject::from_lookup(Arc::clone(shared), Arc::clone(&described), found);
         let (body, source) = object.read_cached_chunk(0, hash)?;
-        read(&shared.table).on_use(key);
+        shared.table.lock_key(key).add_uses(1);
         Some(Hit { described, body, source })
     }
 }
@@ -101,11 +103,11 @@ impl StoreState {
     pub(super) fn find_cached_manifest(
         &self,
         key: &ObjectKey,
-        found: &ObjectLookup,
+        version: EntryVersion,
     ) -> Option<Arc<CachedManifest>> {
-        self.disk.memory.manifest(found.body.id()).or_else(|| {
-            read(&self.table).get(key).filter(|entry| entry.chunks <= 1)?;
-            self.cache_manifest(key, found, self.disk.catalog.read_cached_manifest(key)?).ok()?
+        self.disk.memory.manifest(version.file).or_else(|| {
+            self.table.lock_key(key).entry().filter(|entry| entry.chunks <= 1)?;
+            self.cache_manifest(key, version, self.disk.catalog.read_cached_manifest(key)?).ok()?
         })
     }
 }

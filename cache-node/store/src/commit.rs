@@ -1,6 +1,6 @@
 //! Stores finished objects and new manifests, and loads manifests.
 //!
-//! Invariant: the catalog changes before the table, and both under the commit lock.
+//! Invariant: the catalog changes before the table, and both during the key's turn.
 
 use std::sync::Arc;
 
@@ -15,8 +15,7 @@ use super::error::{Fault, Result, StoreError};
 use super::expiry::find_useless_at_s;
 use super::memory::CachedManifest;
 use super::shared::StoreState;
-use super::table::ObjectLookup;
-use super::{read, write};
+use super::table::{EntryVersion, ObjectLookup};
 
 /// Where a body without a file goes.
 struct SmallBody<'a> {
@@ -55,9 +54,8 @@ impl StoreState {
     ) -> Result<()> {
         let manifest = &described.manifest;
         let key = manifest.head().key;
-        let turn = self.commit_turn();
+        let (turn, claim) = self.claim_row(&key)?;
         let is_protected = self.inherits_protection(key, described.object_id, absent.is_none())?;
-        self.evict_surplus(&key, &turn)?;
         let catalog_row = CatalogRow {
             file: body.id(),
             slot,
@@ -72,7 +70,7 @@ impl StoreState {
             is_prefetched: false,
             useless_at_s: find_useless_at_s(manifest.head()),
         };
-        let replaced = read(&self.table).get(&key).map(|entry| entry.body());
+        let replaced = self.table.lock_key(&key).entry().map(|entry| entry.body());
         if is_protected && slot.is_some() {
             self.disk.pack.sync()?;
         }
@@ -82,13 +80,12 @@ impl StoreState {
         // A write that failed may have reached the log nevertheless.
         put.inspect_err(|_| self.note_unlisted([body]))?;
         body.set_slot(slot);
-        let mut table = write(&self.table);
         self.disk.memory.put_manifest(catalog_row.file, Arc::clone(described));
-        let replaced = table.insert(key, &catalog_row, reservation.take(), Some(body));
+        let replaced = self.table.insert(key, &catalog_row, reservation.take(), Some(body));
+        drop(claim);
+        // After the insertion, from which on the key cannot be borrowed again.
         self.disk.memory.forget_borrowed(&key);
         self.metrics.stored.inc();
-        self.metrics.objects.set(table.len() as i64);
-        drop(table);
         if let Some(old) = replaced {
             if old.object_id != catalog_row.object_id {
                 self.report_loss(key, old.object_id);
@@ -112,7 +109,7 @@ impl StoreState {
         object: ObjectId,
         is_whole: bool,
     ) -> Result<bool> {
-        match read(&self.table).get(&key).filter(|entry| entry.is_protected) {
+        match self.table.lock_key(&key).entry().filter(|entry| entry.is_protected) {
             None => Ok(false),
             Some(entry) if entry.object_id == object && is_whole => Ok(true),
             Some(_) => {
@@ -129,8 +126,8 @@ impl StoreState {
         growth: Reservation,
     ) -> Result<ObjectLookup> {
         let key = described.manifest.head().key;
-        let _turn = self.commit_turn();
-        let stored = self.find(&key).filter(|found| found.object_id == described.object_id);
+        let _turn = self.turns.wait_for([&key]);
+        let stored = self.find(&key).filter(|found| found.version.object_id == described.object_id);
         let Some(found) = stored else { return Err(StoreError::NotFound { key }) };
         let charge_bytes = found.charge_bytes + growth.bytes();
         let useless_at_s = find_useless_at_s(described.manifest.head());
@@ -139,8 +136,8 @@ impl StoreState {
             catalog_row.useless_at_s = useless_at_s;
         })?;
         found.body.grow(growth.bytes());
-        let mut table = write(&self.table);
-        table.renew(&key, useless_at_s, growth);
+        self.table.renew(&key, useless_at_s, growth);
+        // After the table has changed, from which on no lookup caches the previous manifest.
         self.disk.memory.put_manifest(found.body.id(), Arc::clone(described));
         Ok(found)
     }
@@ -154,13 +151,13 @@ impl StoreState {
     ) -> Result<Option<Arc<CachedManifest>>> {
         let missing = || Fault::Damaged("its manifest is missing".to_owned());
         let stored = self.disk.catalog.manifest(key).and_then(|stored| stored.ok_or_else(missing));
-        let reason = match stored.and_then(|manifest| self.cache_manifest(key, found, manifest)) {
+        let reason = match stored.and_then(|it| self.cache_manifest(key, found.version, it)) {
             Ok(described) => return Ok(described),
             Err(Fault::Damaged(reason)) => reason,
             Err(Fault::Failed(error)) => return Err(error),
         };
         // A commit writes the catalog before the table, so a mismatch may just mean a newer object.
-        // In that case the table has changed as well once the commit lock is acquired, and nothing
+        // In that case the table has changed as well once the key's turn has come, and nothing
         // is removed.
         if self.drop_damaged(key, found.body.id()) {
             tracing::warn!(%key, reason, "dropped a damaged object");
@@ -173,19 +170,19 @@ impl StoreState {
     pub(super) fn cache_manifest(
         &self,
         key: &ObjectKey,
-        found: &ObjectLookup,
+        version: EntryVersion,
         manifest: Manifest,
     ) -> Result<Option<Arc<CachedManifest>>, Fault> {
         let described = CachedManifest::new(manifest);
         // Held until the manifest is cached, so that it cannot replace a newer one.
-        let table = read(&self.table);
-        if !table.get(key).is_some_and(|entry| entry.matches(found)) {
+        let locked = self.table.lock_key(key);
+        if locked.entry().is_none_or(|entry| entry.version() != version) {
             return Ok(None);
         }
-        if described.object_id != found.object_id {
+        if described.object_id != version.object_id {
             return Err(Fault::Damaged("its manifest belongs to another object".to_owned()));
         }
-        self.disk.memory.put_manifest(found.body.id(), Arc::clone(&described));
+        self.disk.memory.put_manifest(version.file, Arc::clone(&described));
         Ok(Some(described))
     }
 }

@@ -8,7 +8,6 @@ use tokio::sync::broadcast;
 
 use super::shared::{Store, StoreState};
 use super::table::UseObserver;
-use super::{read, write};
 
 /// Most keys that [`Store::list`] returns.
 pub const LIST_MAX: usize = 1024;
@@ -31,26 +30,26 @@ pub struct Usage {
 impl Store {
     /// Returns the id of the object stored under `key`. Never waits, and does not count as a use.
     pub fn locate(&self, key: &ObjectKey) -> Option<ObjectId> {
-        read(&self.shared.table).get(key).map(|entry| entry.object_id)
+        self.shared.table.lock_key(key).entry().map(|entry| entry.object_id)
     }
 
     /// Returns the id of the object stored under `key`, and one bit per present chunk, least
     /// significant first; no bits if all are present. Never waits, and does not count as a use.
     pub fn holding(&self, key: &ObjectKey) -> Option<(ObjectId, Option<Vec<u8>>)> {
-        read(&self.shared.table).get(key).map(|entry| (entry.object_id, entry.held()))
+        self.shared.table.lock_key(key).entry().map(|entry| (entry.object_id, entry.held()))
     }
 
     /// Returns the length of the object stored under `key`, if all its chunks are present. Never
     /// waits, and does not count as a use.
     pub fn whole_length(&self, key: &ObjectKey) -> Option<u64> {
-        let table = read(&self.shared.table);
-        table.get(key).filter(|entry| entry.held().is_none()).map(|entry| entry.length)
+        let locked = self.shared.table.lock_key(key);
+        locked.entry().filter(|entry| entry.held().is_none()).map(|entry| entry.length)
     }
 
     /// Returns the number of chunks of the object stored under `key`, and the ranges of present
     /// ones. Never waits, and does not count as a use.
     pub fn runs(&self, key: &ObjectKey) -> Option<(u32, Vec<Range<u32>>)> {
-        read(&self.shared.table).get(key).map(|entry| (entry.chunks, entry.runs()))
+        self.shared.table.lock_key(key).entry().map(|entry| (entry.chunks, entry.runs()))
     }
 
     /// The current contents of the store.
@@ -58,7 +57,7 @@ impl Store {
         Usage {
             bytes: self.shared.budget.used(),
             budget_bytes: self.shared.budget.limit(),
-            objects: read(&self.shared.table).len(),
+            objects: self.shared.table.len(),
             objects_max: self.shared.objects_max,
             memory_bytes: self.shared.disk.memory.bytes(),
         }
@@ -66,9 +65,8 @@ impl Store {
 
     /// Returns up to `limit` and [`LIST_MAX`] keys after `after` with their objects, in key order.
     pub fn list(&self, after: Option<ObjectKey>, limit: usize) -> Vec<(ObjectKey, ObjectId)> {
-        let table = read(&self.shared.table);
-        let listed = table.after(after).take(limit.min(LIST_MAX));
-        listed.map(|(key, entry)| (*key, entry.object_id)).collect()
+        let table = &self.shared.table;
+        table.list_after(after, limit.min(LIST_MAX), |key, entry| (*key, entry.object_id))
     }
 
     /// Reports objects that were evicted, removed, dropped or replaced, as a whole or in part;
@@ -82,42 +80,39 @@ impl Store {
     /// Replaces the list of objects that other nodes keep. Those that were not used recently are evicted
     /// before all other objects.
     pub fn set_duplicates(&self, duplicates: Vec<(ObjectKey, ObjectId)>) {
-        let mark = |(key, object)| read(&self.shared.table).mark_duplicate(&key, object);
-        let mut marked: Vec<_> = duplicates.into_iter().filter_map(mark).collect();
-        marked.sort_unstable();
-        write(&self.shared.table).set_duplicates(&marked);
+        self.shared.table.set_duplicates(duplicates);
     }
 
-    /// Sets the function that gets each use and each new key. It runs under the table's lock, so it
-    /// must be quick, and must not call the store.
+    /// Sets the function that gets each use and each new key. Only the first call has an effect.
+    /// The function runs under a lock of the table, so it must be quick, and must not call the store.
     pub fn observe_uses(&self, observer: UseObserver) {
-        write(&self.shared.table).observer = Some(observer);
+        self.shared.table.observer.get_or_init(|| observer);
     }
 
     /// Adds to the list of [`Store::set_duplicates`].
     pub fn add_duplicate(&self, key: ObjectKey, object: ObjectId) {
-        write(&self.shared.table).add_duplicate(&key, object);
+        self.shared.table.add_duplicate(&key, object);
     }
 
     /// Records that an object cannot be borrowed. Reads then keep it as a duplicate, like a large one.
     pub fn mark_needs_disk(&self, key: &ObjectKey) {
-        read(&self.shared.table).mark_needs_disk(key);
+        self.shared.table.lock_key(key).mark_needs_disk();
     }
 
     /// Whether an object has been used often enough to outlast new ones.
     pub fn is_popular(&self, key: &ObjectKey) -> bool {
-        read(&self.shared.table).is_popular(key)
+        self.shared.table.lock_key(key).is_popular()
     }
 
     /// Lets an object outlast new ones, unless it is a cold duplicate.
     pub fn mark_popular(&self, key: &ObjectKey) {
-        read(&self.shared.table).mark_popular(key);
+        self.shared.table.lock_key(key).mark_popular();
     }
 
     /// Marks an object as popular. It is not evicted as a duplicate until the store has written as many
     /// further bytes as its budget.
     pub fn expect_use(&self, key: &ObjectKey) {
-        write(&self.shared.table).expect_use(key);
+        self.shared.table.expect_use(key);
     }
 
     /// Like [`Store::expect_use`], but outlasts a restart. The next process counts the objects that were
@@ -126,7 +121,7 @@ impl Store {
         keys.iter().for_each(|key| self.expect_use(key));
         let mark = move |shared: &Arc<StoreState>| {
             keys.iter().try_for_each(|key| {
-                let _turn = shared.commit_turn();
+                let _turn = shared.turns.wait_for([key]);
                 shared
                     .disk
                     .catalog
@@ -140,7 +135,7 @@ impl Store {
 
     /// A counter that grows by the size of everything that is stored.
     pub fn written_bytes(&self) -> u64 {
-        read(&self.shared.table).written_bytes()
+        self.shared.table.written_bytes()
     }
 
     /// Number of objects stored since the start.

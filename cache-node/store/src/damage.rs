@@ -11,21 +11,24 @@ use shoal_proto::ObjectKey;
 
 use super::error::Result;
 use super::shared::StoreState;
-use super::{FileId, Store, StoredObject, lock, read};
+use super::{FileId, Store, StoredObject, lock};
 
 impl Store {
     /// The keys of the protected objects that are known to have damaged chunks.
     pub fn list_damaged(&self) -> Vec<ObjectKey> {
-        let table = read(&self.shared.table);
+        let table = &self.shared.table;
         let mut damaged = lock(&self.shared.damaged);
-        damaged.retain(|(key, file), _| table.get(key).is_some_and(|entry| entry.file == *file));
+        damaged.retain(|(key, file), _| {
+            table.lock_key(key).entry().is_some_and(|entry| entry.file == *file)
+        });
         let keys = damaged.keys().map(|(key, _)| *key);
-        keys.filter(|key| table.get(key).is_some_and(|entry| entry.is_protected)).collect()
+        keys.filter(|key| table.lock_key(key).entry().is_some_and(|entry| entry.is_protected))
+            .collect()
     }
 
     /// Whether the object under `key` is known to have damaged chunks. Never waits.
     pub fn is_damaged(&self, key: &ObjectKey) -> bool {
-        let file = read(&self.shared.table).get(key).map(|entry| entry.file);
+        let file = self.shared.table.lock_key(key).entry().map(|entry| entry.file);
         file.is_some_and(|file| lock(&self.shared.damaged).contains_key(&(*key, file)))
     }
 }

@@ -27,8 +27,11 @@ const BLOCK_CACHE_BYTES: usize = 32 * 1024 * 1024;
 /// Write buffers do not, since the disk's reserve must hold them.
 const LARGE_BUDGET_DIVISOR: u64 = 2048;
 const MEMORY_DIVISOR: u64 = 32;
-/// Few shards, so that each has room for the index of a table file written by an earlier version.
-const BLOCK_CACHE_SHARD_BITS: i32 = 2;
+/// Each shard of the block cache has a lock, and needs room for the index of a table file written by
+/// an earlier version.
+const BLOCK_CACHE_SHARD_BYTES: usize = 8 * 1024 * 1024;
+const BLOCK_CACHE_SHARDS_MIN: usize = 4;
+const BLOCK_CACHE_SHARDS_MAX: usize = 64;
 const WRITE_BUFFER_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// The most memory of all write buffers, as a multiple of one buffer.
 const WRITE_BUFFERS_MAX: usize = 3;
@@ -130,7 +133,9 @@ fn options(memory: CatalogMemory) -> (Options, Vec<ColumnFamilyDescriptor>) {
 
     let mut cache = LruCacheOptions::default();
     cache.set_capacity(block_cache_bytes);
-    cache.set_num_shard_bits(BLOCK_CACHE_SHARD_BITS);
+    let shards = block_cache_bytes / BLOCK_CACHE_SHARD_BYTES;
+    let shards = shards.clamp(BLOCK_CACHE_SHARDS_MIN, BLOCK_CACHE_SHARDS_MAX);
+    cache.set_num_shard_bits(shards.ilog2().cast_signed());
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(&Cache::new_lru_cache_opts(&cache));
     table.set_cache_index_and_filter_blocks(true);

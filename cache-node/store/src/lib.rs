@@ -32,6 +32,7 @@
 //! | | [`sizing`], [`config`], [`sync_pace`] | the limits on this machine; when a file is synced |
 //! | | [`catalog_row`], [`charge`] | the catalog's rows; the budget that an object needs |
 //! | | [`written`], [`absent`], [`free_blocks`] | sets of written chunks, missing chunks and free blocks |
+//! | | [`turns`], [`shards`] | the commit locks; the division of keys among locks |
 //! | | [`error`], [`file_ids`], [`locks`], [`paged_list`] | errors, the numbers of bodies, locks, a long list |
 //!
 //! Invariants:
@@ -45,6 +46,7 @@
 //!   was reduced.
 //! - An object is replaced in one step. Readers of the previous version continue.
 //! - All work that may wait for the disk runs on the blocking pool. Lookups in memory never wait.
+//! - A hit waits only for the locks of its own shards, in the table and in the memory cache.
 //! - An operation completes even if its future is dropped.
 //!
 //! Decided: bodies of up to 1 MiB are synced only for pins. Each sync commits the file system's journal,
@@ -102,12 +104,14 @@ mod recover;
 mod removal;
 mod room;
 mod scrub;
+mod shards;
 mod shared;
 mod sizing;
 mod slices;
 mod sync_pace;
 mod table;
 mod trim;
+mod turns;
 mod write_recovery;
 mod writer;
 mod written;

@@ -3,8 +3,9 @@
 //! The object table has pages of the same size, so it reuses each page that the list frees. A `Vec`
 //! would be copied as it grows and shrinks, and jemalloc keeps the old copies for seconds.
 
-/// Size of one page. Allocators round up other sizes than powers of two.
-pub(super) const PAGE_BYTES: usize = 256 * 1024;
+/// Size of one page: a size class of jemalloc that the table's rows fill almost exactly. It is small,
+/// because each shard of the table has a page that is not full.
+pub(super) const PAGE_BYTES: usize = 12 * 1024;
 
 /// All pages but the last are full, and none is empty.
 pub(super) struct PagedList<T>(Vec<Vec<T>>);

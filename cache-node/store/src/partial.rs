@@ -419,7 +419,7 @@ impl PartialObject {
             shared.check_disk(inline.as_ref().map_or(0, |body| body.len() as u64))?;
         }
         let is_protected =
-            crate::read(&shared.table).get(&self.head.key).is_some_and(|it| it.is_protected);
+            shared.table.lock_key(&self.head.key).entry().is_some_and(|it| it.is_protected);
         if inline.is_none() && (length > SMALL_OBJECT_BYTES_MAX || is_protected) {
             self.sync()?;
         }

@@ -3,7 +3,7 @@
 //! Invariants: a chunk counts as present only after it is on disk and in the catalog. An evicted
 //! chunk becomes invisible before its space is freed. Files between these states are noted in the
 //! catalog, so that the next start can free the space of missing chunks. Lock order:
-//! [`Absent::writing`] of the file, the commit lock, the table. Code that holds the commit lock may
+//! [`Absent::writing`] of the file, the key's turn, the table. Code that has a turn may
 //! only try-lock the file.
 
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use super::error::{Result, StoreError};
 use super::memory::CachedManifest;
 use super::object::StoredObject;
 use super::shared::StoreState;
-use super::{FileId, Store, charge, read, write};
+use super::{FileId, Store, charge};
 
 impl Store {
     /// Stores an object without chunks. They are added by [`StoredObject::put_chunk`], and only
@@ -54,7 +54,7 @@ impl Store {
                 drop(free_leftover(leftover, &shared.disk.catalog, &shared.disk.bodies));
                 return Err(error.while_writing(&shared.dir, 0));
             }
-            read(&shared.table).on_use(&key);
+            shared.table.lock_key(&key).add_uses(1);
             // Another version may have been stored in the meantime.
             let found = shared.find(&key).filter(|found| found.body.id() == body.id());
             let found = found.ok_or(StoreError::NotFound { key })?;
@@ -159,9 +159,11 @@ impl StoredObject {
     fn admit(&self, chunk: u32, absent: &Absent, growth: &mut Reservation) -> Result<()> {
         let shared = &self.shared;
         let key = self.described.manifest.head().key;
-        let _turn = shared.commit_turn();
-        let here = read(&shared.table)
-            .get(&key)
+        let _turn = shared.turns.wait_for([&key]);
+        let here = shared
+            .table
+            .lock_key(&key)
+            .entry()
             .filter(|e| e.file == self.body.id())
             .map(|entry| entry.bytes());
         let charge_bytes = here.ok_or(StoreError::NotFound { key })? + growth.bytes();
@@ -170,9 +172,8 @@ impl StoredObject {
             catalog_row.charge_bytes = charge_bytes;
         })?;
         self.body.grow(growth.bytes());
-        let mut table = write(&shared.table);
         absent.mark_present(chunk);
-        table.grow(&key, growth.take());
+        shared.table.grow(&key, growth.take());
         Ok(())
     }
 }
@@ -180,12 +181,14 @@ impl StoredObject {
 impl StoreState {
     /// Frees the space of all missing chunks of an object again. Blocks.
     pub(super) fn punch_missing_chunks(&self, key: &ObjectKey, file: FileId) {
-        let found = read(&self.table)
-            .get(key)
+        let found = self
+            .table
+            .lock_key(key)
+            .entry()
             .filter(|entry| entry.file == file)
             .map(|entry| (entry.absent.cloned(), entry.length, entry.chunk_size));
         let Some((Some(absent), length, chunk_size)) = found else { return };
-        let _turn = self.commit_turn();
+        let _turn = self.turns.wait_for([key]);
         // If the file is being written, its writer frees the space.
         let Some(_writing) = absent.try_writing() else { return };
         if let Err(error) = self.disk.bodies.punch(file, &absent.gaps(length, chunk_size)) {

@@ -12,7 +12,7 @@ use shoal_proto::{ObjectHead, ObjectId, ObjectKey};
 use super::catalog_row::BodyLocation;
 use super::error::{Fault, Result};
 use super::shared::StoreState;
-use super::{Store, StoredObject, read, write};
+use super::{Store, StoredObject};
 
 impl Store {
     /// Protects objects. Returns for each whether it is protected now: false if it is not stored,
@@ -51,8 +51,8 @@ impl Store {
 
     /// Whether this version of the key is stored and protected. Never waits.
     pub fn is_protected(&self, key: &ObjectKey, object: ObjectId) -> bool {
-        let table = read(&self.shared.table);
-        table.get(key).is_some_and(|entry| entry.is_protected && entry.object_id == object)
+        let locked = self.shared.table.lock_key(key);
+        locked.entry().is_some_and(|entry| entry.is_protected && entry.object_id == object)
     }
 
     /// Removes the object under `key` if it is not protected and `which` accepts its head. Returns
@@ -67,7 +67,8 @@ impl Store {
     ) -> Result<bool> {
         let shared = Arc::clone(&self.shared);
         let is_removable = move |head: &ObjectHead| {
-            let is_protected = read(&shared.table).get(&key).is_some_and(|it| it.is_protected);
+            let is_protected =
+                shared.table.lock_key(&key).entry().is_some_and(|it| it.is_protected);
             !is_protected && which(head)
         };
         Ok(self.remove_where(vec![key], is_removable).await? > 0)
@@ -75,12 +76,12 @@ impl Store {
 
     /// All protected objects, in key order.
     pub fn list_protected(&self) -> Vec<(ObjectKey, ObjectId)> {
-        read(&self.shared.table).list_protected()
+        self.shared.table.list_protected()
     }
 
     /// The bytes of the budget that protected objects use, and their number.
     pub fn protected_usage(&self) -> (u64, usize) {
-        read(&self.shared.table).protected_usage()
+        self.shared.table.protected_usage()
     }
 
     /// The most objects that the store holds.
@@ -123,8 +124,10 @@ impl Store {
 impl StoreState {
     /// Syncs an object's file, since fills of small objects do not sync it. Blocks.
     fn sync_file(&self, key: &ObjectKey) -> Result<()> {
-        let found = read(&self.table)
-            .get(key)
+        let found = self
+            .table
+            .lock_key(key)
+            .entry()
             .filter(|entry| !entry.is_protected && entry.body().place == BodyLocation::File)
             .map(|entry| entry.open(&self.disk, &self.budget));
         found.map_or(Ok(()), |found| found.body.file.sync())
@@ -132,7 +135,8 @@ impl StoreState {
 
     /// Opens an object with the manifest from disk, without counting a use. Blocks.
     fn open_uncounted(self: &Arc<Self>, key: &ObjectKey) -> Result<Option<Arc<StoredObject>>> {
-        let found = read(&self.table).get(key).map(|entry| entry.open(&self.disk, &self.budget));
+        let found =
+            self.table.lock_key(key).entry().map(|entry| entry.open(&self.disk, &self.budget));
         let Some(found) = found else { return Ok(None) };
         let described = self.load(key, &found)?;
         Ok(described.map(|described| StoredObject::from_lookup(Arc::clone(self), described, found)))
@@ -140,9 +144,11 @@ impl StoreState {
 
     /// Changes an object's protection; false if it is not stored whole. Blocks.
     fn set_protected(&self, key: &ObjectKey, object: ObjectId, is_protected: bool) -> Result<bool> {
-        let _turn = self.commit_turn();
-        let was_protected = read(&self.table)
-            .get(key)
+        let _turn = self.turns.wait_for([key]);
+        let was_protected = self
+            .table
+            .lock_key(key)
+            .entry()
             .filter(|entry| entry.object_id == object && entry.held().is_none())
             .map(|entry| entry.is_protected);
         if was_protected != Some(!is_protected) {
@@ -150,7 +156,7 @@ impl StoreState {
         }
         let written = self.disk.catalog.update(key, None, |it| it.is_protected = is_protected);
         if written.is_ok() || !is_protected {
-            write(&self.table).set_protected(key, is_protected);
+            self.table.set_protected(key, is_protected);
         }
         written.map(|()| true)
     }

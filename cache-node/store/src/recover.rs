@@ -12,7 +12,7 @@ use std::fs::{File, OpenOptions, TryLockError};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, RwLock};
+use std::sync::{Arc, Mutex};
 
 use shoal_base::metrics::StoreMetrics;
 use shoal_proto::ObjectKey;
@@ -87,13 +87,12 @@ pub(super) fn open(
     let disk = Arc::new(Disk::new(catalog, bodies, pack, memory));
     let scrub = Scrub::new(catalog_rows.iter().map(|(_, catalog_row)| catalog_row));
     let objects_max = objects_max(&config);
-    let mut table = ObjectTable::new(&budget, stored_bytes, metrics.clone());
-    restore(catalog_rows, &mut table, &disk, &budget, objects_max)?;
+    let table = ObjectTable::new(&budget, stored_bytes, metrics.clone());
+    restore(catalog_rows, &table, &disk, &budget, objects_max)?;
     tracing::info!(
         dir = %dir.display(), objects = table.len(), objects_max, bytes = budget.used(),
         budget_bytes = config.budget_bytes, leftover_bodies, leftover_rows, "store opened"
     );
-    metrics.objects.set(i64::try_from(table.len()).unwrap_or(i64::MAX));
     metrics.objects_max.set(i64::try_from(objects_max).unwrap_or(i64::MAX));
     let shared = StoreState {
         dir,
@@ -107,14 +106,14 @@ pub(super) fn open(
         bulky: Default::default(),
         damaged: Mutex::default(),
         disk_queue: Default::default(),
-        table: RwLock::new(table),
+        table,
         evict_turn: Arc::default(),
         objects_max,
         trim_from_bytes: config.trim_from_bytes,
         keep_free_percent: sizing.keep_free_percent,
         cannot_trim: AtomicBool::new(false),
         scrub: watch::Sender::new(false),
-        commit_turn: Mutex::default(),
+        turns: Default::default(),
         unlisted: Mutex::default(),
         _lock_file: lock_file,
     };
@@ -303,7 +302,7 @@ fn find_overwritten(catalog_rows: &RowList) -> HashSet<FileId> {
 /// others.
 fn restore(
     mut catalog_rows: RowList,
-    table: &mut ObjectTable,
+    table: &ObjectTable,
     disk: &Disk,
     budget: &Arc<Budget>,
     objects_max: usize,

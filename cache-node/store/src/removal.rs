@@ -9,9 +9,10 @@ use shoal_proto::{ObjectHead, ObjectKey};
 
 use super::catalog::RemovedRow;
 use super::error::Result;
-use super::shared::{StoreState, Turn};
+use super::shared::StoreState;
 use super::table::{TableEntry, TakenObject};
-use super::{FileId, Store, read, write};
+use super::turns::Turn;
+use super::{FileId, Store};
 
 impl Store {
     /// Removes the object stored under `key`; false if there is none. Its readers continue.
@@ -58,17 +59,14 @@ impl Store {
                     found.filter(|(_, it)| it.as_ref().is_some_and(|it| which(it.head())));
                 Ok(selected.map(|(key, _)| key).collect())
             };
-            // Most objects usually stay, so check first without the commit lock.
+            // Most objects usually stay, so check first without their turn.
             let keys = select(keys)?;
             if keys.is_empty() {
                 return Ok(0);
             }
-            let turn = shared.commit_turn();
+            let turn = shared.turns.wait_for(&keys);
             let keys = select(keys)?;
-            let taken = {
-                let mut table = write(&shared.table);
-                keys.iter().filter_map(|key| table.take(key)).collect()
-            };
+            let taken = keys.iter().filter_map(|key| shared.table.take(key)).collect();
             shared.remove_taken(taken, turn)
         };
         self.shared.run("store-remove", remove).await
@@ -79,7 +77,6 @@ impl StoreState {
     /// Deletes the rows of objects that were removed from the table. Their space is freed later:
     /// [`super::body::Disk::reclaim_waiting`] completes that, except for objects in use.
     pub(super) fn delete_rows(&self, entries: Vec<TakenObject>, _: &Turn<'_>) -> Result<()> {
-        self.metrics.objects.set(read(&self.table).len() as i64);
         let remove = |TakenObject { key, object_id, reader, reclaim }| {
             self.report_loss(key, object_id);
             let body = Some(reclaim.body);
@@ -114,11 +111,9 @@ impl StoreState {
         key: &ObjectKey,
         which: impl FnOnce(TableEntry<'_>) -> bool,
     ) -> Result<bool> {
-        let turn = self.commit_turn();
-        let mut table = write(&self.table);
-        let chosen = table.get(key).is_some_and(which);
-        let taken = chosen.then(|| table.take(key)).flatten();
-        drop(table);
+        let turn = self.turns.wait_for([key]);
+        let chosen = self.table.lock_key(key).entry().is_some_and(which);
+        let taken = chosen.then(|| self.table.take(key)).flatten();
         self.remove_taken(taken.into_iter().collect(), turn).map(|count| count > 0)
     }
 
@@ -132,8 +127,10 @@ impl StoreState {
 
     /// Whether an object is protected, and may have intact chunks besides a damaged one. Blocks.
     pub(super) fn is_mendable(&self, key: &ObjectKey, file: FileId) -> bool {
-        let is_kept = read(&self.table)
-            .get(key)
+        let is_kept = self
+            .table
+            .lock_key(key)
+            .entry()
             .is_some_and(|entry| entry.file == file && entry.is_protected && entry.chunks > 1);
         is_kept && !matches!(self.disk.bodies.length(file), Ok(None))
     }

@@ -3,7 +3,8 @@
 //!
 //! Invariants: nothing is evicted for an object that would not fit anyway. Only one eviction runs
 //! at a time, so that concurrent requests do not fail while another one frees space. Objects in use
-//! are not evicted, since that would free nothing.
+//! are not evicted, since that would free nothing. An eviction waits for a commit only if all its
+//! possible victims are in busy shards.
 //!
 //! Objects are evicted in batches that make room for the next few too, so most fills wait for no
 //! eviction. A store has no *spare room* once 15/16 of its bytes or objects are used.
@@ -16,13 +17,14 @@ use std::time::Duration;
 use shoal_base::clock;
 use shoal_proto::ObjectKey;
 
+use super::Store;
 use super::budget::Reservation;
 use super::catalog_row::BodyLocation;
 use super::error::{Full, Result, StoreError};
-use super::shared::{StoreState, Turn};
+use super::shared::StoreState;
 use super::sizing::{Space, reserve_bytes};
-use super::table::{RoomNeed, TakenObject, TrimmedEnd, Victims};
-use super::{Store, read, write};
+use super::table::{RoomNeed, RowClaim, TakenObject, TrimmedEnd, Victims};
+use super::turns::Turn;
 
 /// A store has no spare room once less than its size divided by this number is free.
 const SPARE_MARGIN_DIVISOR: u64 = 16;
@@ -93,8 +95,8 @@ impl Store {
             shared.disk.reclaim_waiting();
             let wanted_bytes = shared.budget.used().saturating_add(bytes);
             let needed_bytes = wanted_bytes.saturating_sub(shared.capacity_bytes());
-            let turn = shared.commit_turn();
-            let Some(taken) = write(&shared.table).take_any_duplicates(needed_bytes) else {
+            let mut turn = shared.turns.begin_empty();
+            let Some(taken) = shared.table.take_any_duplicates(needed_bytes, &mut turn) else {
                 return Ok(false);
             };
             let deleted = shared.delete_evicted(taken, &turn);
@@ -121,7 +123,7 @@ impl StoreState {
         if bytes > budget_bytes {
             return Err(self.full(bytes, Full::Budget { budget_bytes }));
         }
-        let (protected_bytes, _) = read(&self.table).protected_usage();
+        let (protected_bytes, _) = self.table.protected_usage();
         if bytes > budget_bytes.saturating_sub(protected_bytes) {
             return Err(self.full(bytes, Full::Protected { budget_bytes, protected_bytes }));
         }
@@ -161,7 +163,7 @@ impl StoreState {
 
     /// The charge of the objects that are neither protected nor in use.
     fn evictable_bytes(&self) -> u64 {
-        let (protected_bytes, _) = read(&self.table).protected_usage();
+        let (protected_bytes, _) = self.table.protected_usage();
         self.budget.used().saturating_sub(self.budget.pinned() + protected_bytes)
     }
 
@@ -211,7 +213,7 @@ impl StoreState {
     pub(super) fn measure_capacity(&self) {
         let Some(space) = space(&self.dir) else { return };
         let used_bytes = self.budget.used();
-        let objects = read(&self.table).len() as u64;
+        let objects = self.table.len() as u64;
         let reserve_bytes = reserve_bytes(space.size_bytes);
         let by_disk = space.capacity_bytes(self.keep_free_percent, used_bytes, reserve_bytes);
         let objects_max = self.objects_max as u64;
@@ -252,23 +254,22 @@ impl StoreState {
         new_bytes: u64,
         missing_bytes: u64,
     ) -> Result<Option<u64>> {
-        let turn = self.commit_turn();
         self.note_full(new_bytes);
         let trim_from_bytes =
             if self.cannot_trim.load(Ordering::Relaxed) { u64::MAX } else { self.trim_from_bytes };
         let now_ms = clock::unix_ms();
-        let mut table = write(&self.table);
-        let (taken, part) = table.take_victims(RoomNeed {
-            victims,
-            new_bytes,
-            missing_bytes,
-            trim_from_bytes,
-            now_ms,
-        });
+        let need = RoomNeed { victims, new_bytes, missing_bytes, trim_from_bytes, now_ms };
+        let mut turn = self.turns.begin_empty();
+        let (mut taken, mut end) = self.table.take_victims(need, &mut turn);
+        if taken.is_empty() && end.is_none() && turn.has_found_any_busy() {
+            turn.restart_with_all();
+            (taken, end) = self.table.take_victims(need, &mut turn);
+        }
+        let (part, shard) = end.unzip();
         let absent = part.as_ref().map(|part| Arc::clone(&part.absent));
-        // The object is not in use, so it has no writer; new users wait for this lock.
+        // The object is not in use, so it has no writer; new users wait for its shard.
         let writing = absent.as_ref().and_then(|absent| absent.try_writing());
-        drop(table);
+        drop(shard);
         if taken.is_empty() && part.is_none() {
             return Ok(None);
         }
@@ -285,21 +286,28 @@ impl StoreState {
         Ok(Some(whole_bytes + part_bytes?))
     }
 
-    /// Evicts objects if `key` would exceed their maximum number, which bounds RAM and catalog.
-    pub(super) fn evict_surplus(&self, key: &ObjectKey, turn: &Turn<'_>) -> Result<()> {
-        let table = read(&self.table);
-        if table.len() < self.objects_max || table.get(key).is_some() {
-            return Ok(());
-        }
-        drop(table);
-        self.note_full(0);
-        let (taken, _) = write(&self.table).take_victims(RoomNeed::for_object(clock::unix_ms()));
-        if taken.is_empty() {
-            return Err(self.full(0, Full::Objects { objects_max: self.objects_max }));
-        }
-        // If the catalog refuses to delete the rows, recovery deletes them once writes succeed again.
-        drop(self.delete_evicted(taken, turn));
-        Ok(())
+    /// Waits for a key's turn, and claims its row. Evicts objects if that would exceed their maximum
+    /// number, which bounds RAM and catalog.
+    pub(super) fn claim_row(&self, key: &ObjectKey) -> Result<(Turn<'_>, RowClaim<'_>)> {
+        let mut turn = self.turns.wait_for([key]);
+        let claim = self.claim_or_evict(key, &mut turn).or_else(|| {
+            // Other commits have kept their shards from the eviction, or have taken the freed rows.
+            turn.restart_with_all();
+            self.claim_or_evict(key, &mut turn)
+        });
+        turn.narrow_to(key);
+        let full = || self.full(0, Full::Objects { objects_max: self.objects_max });
+        Ok((turn, claim.ok_or_else(full)?))
+    }
+
+    fn claim_or_evict(&self, key: &ObjectKey, turn: &mut Turn<'_>) -> Option<RowClaim<'_>> {
+        self.table.claim_row(key, self.objects_max).or_else(|| {
+            self.note_full(0);
+            let (taken, _) = self.table.take_victims(RoomNeed::for_object(clock::unix_ms()), turn);
+            // If the catalog refuses to delete the rows, recovery deletes them once writes succeed again.
+            drop(self.delete_evicted(taken, turn));
+            self.table.claim_row(key, self.objects_max)
+        })
     }
 
     /// Counts evicted objects, and deletes their rows.
@@ -347,7 +355,7 @@ impl StoreState {
         // one.
         self.cannot_trim.store(true, Ordering::Relaxed);
         tracing::warn!(%key, %file, "cannot free a part of a file; evicting whole objects instead");
-        write(&self.table).grow(&key, reservation);
+        self.table.grow(&key, reservation);
         freed.map(|_| 0)
     }
 

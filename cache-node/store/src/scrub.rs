@@ -16,11 +16,11 @@ use std::time::Duration;
 use shoal_base::tasks;
 use shoal_proto::ObjectKey;
 
+use super::FileId;
 use super::catalog_row::{BodyLocation, CatalogRow, has_own_file};
 use super::error::Result;
 use super::shared::StoreState;
 use super::table::TableEntry;
-use super::{FileId, read};
 
 /// Objects checked per step.
 const STEP_OBJECTS: usize = 512;
@@ -77,11 +77,8 @@ impl Scrub {
                 0
             }));
         }
-        let facts = |(key, entry): (&ObjectKey, TableEntry<'_>)| (*key, entry.file, entry.length);
-        let page: Vec<_> = {
-            let table = read(&shared.table);
-            table.after(self.after).take(STEP_OBJECTS).map(facts).collect()
-        };
+        let facts = |key: &ObjectKey, entry: TableEntry<'_>| (*key, entry.file, entry.length);
+        let page = shared.table.list_after(self.after, STEP_OBJECTS, facts);
         let Some((last, ..)) = page.last() else {
             shared.disk.bodies.stop_tracking_created();
             shared.scrub.send_replace(true);

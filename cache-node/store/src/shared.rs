@@ -1,12 +1,12 @@
 //! The state shared by a store's handles.
 //!
-//! Invariants: catalog and table change together while `commit_turn` is held. The table's own lock
-//! is never held during disk work, so lookups never wait for the disk.
+//! Invariants: a key changes in catalog and table together, during its turn. The table's own locks
+//! are never held during disk work, so lookups never wait for the disk.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex, MutexGuard, RwLock, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 use shoal_base::memory::{MemoryBudget, MemoryLevel};
 use shoal_base::metrics::StoreMetrics;
@@ -20,8 +20,9 @@ use super::disk_queue::DiskQueue;
 use super::error::{Full, Result, StoreError};
 use super::file_ids::{FileId, FileIds};
 use super::finish_queue::FinishQueue;
+use super::lock;
 use super::table::{ObjectLookup, ObjectTable};
-use super::{lock, read};
+use super::turns::CommitTurns;
 
 /// Most loss reports that a slow receiver may fall behind before it misses some.
 pub(super) const LOSSES_MAX: usize = 4096;
@@ -66,10 +67,10 @@ pub(super) struct StoreState {
     /// The bytes that the store needed at its last eviction. The disk may be full below the budget.
     pub(super) full_at_bytes: AtomicU64,
     pub(super) bulky: Mutex<BulkyHistory>,
-    /// Locked after the table.
+    /// Locked before the table.
     pub(super) damaged: DamagedChunks,
     pub(super) disk_queue: DiskQueue,
-    pub(super) table: RwLock<ObjectTable>,
+    pub(super) table: ObjectTable,
     pub(super) evict_turn: Arc<tokio::sync::Mutex<()>>,
     pub(super) objects_max: usize,
     pub(super) trim_from_bytes: u64,
@@ -77,15 +78,12 @@ pub(super) struct StoreState {
     /// Set after the file system refused to free a part of a file.
     pub(super) cannot_trim: AtomicBool,
     pub(super) scrub: watch::Sender<bool>,
-    pub(super) commit_turn: Mutex<()>,
+    pub(super) turns: CommitTurns,
     /// Bodies in use that may have a row, but no entry in the table.
     pub(super) unlisted: Mutex<Vec<Weak<Body>>>,
     /// Keeps the directory locked.
     pub(super) _lock_file: std::fs::File,
 }
-
-/// The guard of the commit lock, which is required to change catalog and table.
-pub(super) type Turn<'a> = MutexGuard<'a, ()>;
 
 impl StoreState {
     pub(super) fn memory_budget(&self) -> &MemoryBudget {
@@ -94,10 +92,6 @@ impl StoreState {
 
     pub(super) fn memory_level(&self) -> MemoryLevel {
         self.memory_budget().level()
-    }
-
-    pub(super) fn commit_turn(&self) -> Turn<'_> {
-        lock(&self.commit_turn)
     }
 
     /// Creates a body with a number of its own, for which `bytes` are reserved.
@@ -109,12 +103,14 @@ impl StoreState {
 
     /// Finds an object for a reader, which then uses it. Never waits for the disk.
     pub(super) fn find(&self, key: &ObjectKey) -> Option<ObjectLookup> {
-        read(&self.table).get(key).map(|entry| entry.open(&self.disk, &self.budget))
+        self.table.lock_key(key).entry().map(|entry| entry.open(&self.disk, &self.budget))
     }
 
     /// Like [`StoreState::find`], and counts `uses`.
     pub(super) fn find_and_count(&self, key: &ObjectKey, uses: u8) -> Option<ObjectLookup> {
-        read(&self.table).use_entry(key, uses, |entry| Some(entry?.open(&self.disk, &self.budget)))
+        let locked = self.table.lock_key(key);
+        locked.add_uses(uses);
+        locked.entry().map(|entry| entry.open(&self.disk, &self.budget))
     }
 
     /// Runs `work` on the blocking pool. It completes even if the caller is cancelled.

@@ -15,8 +15,8 @@ use shoal_base::backoff::Backoff;
 use super::body::free_leftover;
 use super::catalog::RemovedRow;
 use super::error::{Result, StoreError};
+use super::lock;
 use super::shared::StoreState;
-use super::{lock, read, write};
 
 /// Pause before the first attempt.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
@@ -68,13 +68,13 @@ impl StoreState {
     /// Deletes records that differ from the table: their objects were removed while the catalog
     /// refused writes. A table entry with the same key has lost its manifest, and is removed too.
     fn reconcile(&self) -> Result<()> {
-        let turn = self.commit_turn();
+        let turn = self.turns.wait_for_all();
         // Held until the end, so that the last user frees a body only after its row is deleted.
         let in_use: HashMap<_, _> =
             lock(&self.unlisted).iter().filter_map(Weak::upgrade).map(|it| (it.id(), it)).collect();
         let mut stale = Vec::new();
         let visited = self.disk.catalog.visit_rows(|key, catalog_row| {
-            let listed = read(&self.table).get(&key).map(|entry| entry.file);
+            let listed = self.table.lock_key(&key).entry().map(|entry| entry.file);
             if listed.is_none()
                 || listed != catalog_row.as_ref().map(|catalog_row| catalog_row.file)
             {
@@ -85,9 +85,7 @@ impl StoreState {
         });
         let damaged = |reason| StoreError::Catalog { path: self.dir.clone(), reason };
         visited.map_err(|fault| fault.into_error(damaged))?;
-        let mut table = write(&self.table);
-        let entries = stale.iter().filter_map(|it| table.take(&it.key)).collect();
-        drop(table);
+        let entries = stale.iter().filter_map(|it| self.table.take(&it.key)).collect();
         self.delete_rows(entries, &turn)?;
         self.disk.catalog.delete(&stale)?;
         drop(turn);

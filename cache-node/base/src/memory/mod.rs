@@ -110,9 +110,9 @@ impl MemoryBudget {
         self.0.capacity_bytes.store(bytes.min(UNLIMITED_BYTES), Ordering::Relaxed);
     }
 
-    /// Records the size of the memory cache, whose chunks are not part of the budget.
-    pub fn set_cached_bytes(&self, bytes: u64) {
-        self.0.cached_bytes.store(bytes, Ordering::Relaxed);
+    /// Records that the memory cache has grown or shrunk. Its chunks are not part of the budget.
+    pub fn change_cached_bytes(&self, bytes: i64) {
+        self.0.cached_bytes.fetch_add(bytes.cast_unsigned(), Ordering::Relaxed);
     }
 
     /// The bytes of all chunks in memory, whether cached or not.

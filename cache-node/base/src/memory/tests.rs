@@ -68,8 +68,8 @@ fn slow_transfers_get_few_extras_and_fast_ones_more() {
 fn a_chunk_counts_once_it_has_left_the_cache() {
     let budget = create_budget(32 * MIB);
     let _chunk = budget.charge_chunk(MIB);
-    for (cached_bytes, held_bytes) in [(2 * MIB, 0), (0, MIB)] {
-        budget.set_cached_bytes(cached_bytes);
+    for (sign, held_bytes) in [(1, 0), (-1, MIB)] {
+        budget.change_cached_bytes(sign * 2 * MIB.cast_signed());
         assert_eq!(budget.held_bytes(MemoryUse::Spare), held_bytes);
     }
 }

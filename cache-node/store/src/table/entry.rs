@@ -128,7 +128,7 @@ impl PackedRow {
     }
 }
 
-/// One stored object, while the table is locked.
+/// One stored object, while its shard is locked.
 #[derive(Debug)]
 pub(crate) struct TableEntry<'a> {
     pub(crate) object_id: ObjectId,
@@ -160,18 +160,17 @@ impl TableEntry<'_> {
 
     /// Returns the object for a reader, which then uses it; does not count a use.
     pub(crate) fn open(&self, disk: &Arc<Disk>, budget: &Arc<Budget>) -> ObjectLookup {
-        let Self { object_id, generation, charge_bytes, .. } = *self;
+        let charge_bytes = self.charge_bytes;
         let body = self.readers.open(self.file, || {
             let body = Body::new(self.file, disk, budget, charge_bytes);
             body.set_slot(self.slot);
             body
         });
-        ObjectLookup { body, object_id, generation, charge_bytes, absent: self.absent.cloned() }
+        ObjectLookup { body, version: self.version(), charge_bytes, absent: self.absent.cloned() }
     }
 
-    /// Whether the entry is unchanged since `found` was returned, including its manifest.
-    pub(crate) fn matches(&self, found: &ObjectLookup) -> bool {
-        self.file == found.body.id() && self.generation == found.generation
+    pub(crate) fn version(&self) -> EntryVersion {
+        EntryVersion { file: self.file, object_id: self.object_id, generation: self.generation }
     }
 
     /// One bit per present chunk; `None` if all are present.
@@ -193,12 +192,19 @@ impl TableEntry<'_> {
     }
 }
 
+/// Identifies an entry's body and manifest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct EntryVersion {
+    pub(crate) file: FileId,
+    pub(crate) object_id: ObjectId,
+    generation: u16,
+}
+
 /// The facts about an entry that a reader needs.
 #[derive(Clone, Debug)]
 pub(crate) struct ObjectLookup {
     pub(crate) body: Arc<Body>,
-    pub(crate) object_id: ObjectId,
-    generation: u16,
+    pub(crate) version: EntryVersion,
     pub(crate) charge_bytes: u64,
     pub(crate) absent: Option<Arc<Absent>>,
 }

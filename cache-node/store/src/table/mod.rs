@@ -2,32 +2,40 @@
 //! [`crate::OBJECT_BYTES`] each. Manifests are in the memory cache instead. What only few objects need,
 //! such as their readers and missing chunks, is kept beside the rows.
 //!
+//! A lookup locks only its key's shard, for reading. A change locks the *ledger*, and then one shard at
+//! a time, so rows keep their positions while the ledger is locked.
+//!
 //! Invariants: the table has exactly the keys of the catalog, except during a change, which only
-//! the holder of [`crate::shared::Turn`] sees. Its reservation is the sum of its rows' charges. This
-//! module does not access the disk, and its callers hold its lock for lookups only.
+//! the holder of the key's [`crate::turns::Turn`] sees. This module does not access the disk, and its
+//! callers lock a key for lookups only.
+//!
+//! Decided: one eviction policy samples all shards. With one per shard, a large object would have to
+//! fit into its shard's part of the budget.
 
 mod entry;
+mod ledger;
 mod readers;
 mod rows;
+mod shard;
 mod victims;
 
-use std::collections::{BTreeSet, HashMap, VecDeque};
-use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, RwLock, RwLockReadGuard};
 
-use foldhash::fast::RandomState;
 use shoal_base::metrics::StoreMetrics;
-use shoal_eviction::{Ranking, UseStamp};
+use shoal_eviction::UseStamp;
 use shoal_proto::{ObjectId, ObjectKey};
 
-use crate::FileId;
-use crate::absent::Absent;
-use crate::body::{Body, Reclaim};
+use crate::body::Body;
 use crate::budget::{Budget, Reservation};
 use crate::catalog_row::CatalogRow;
-pub(super) use entry::{ObjectLookup, TableEntry, TakenObject};
+use crate::shards::{KeyShards, Padded, SHARDS, find_shard};
+use crate::{lock, read, write};
+pub(super) use entry::{EntryVersion, ObjectLookup, TableEntry, TakenObject};
 use entry::{PackedRow, RowFlag};
-use readers::OpenBodies;
-use rows::{KeyedRows, key_prefix, lowest_key};
+use ledger::TableLedger;
+use rows::{key_prefix, lowest_key};
+use shard::TableShard;
 pub(super) use victims::{RoomNeed, TrimmedEnd, Victims};
 
 /// A duplicate is cold once the store has written `budget / COLD_AFTER_DIVISOR` bytes since its last use.
@@ -42,21 +50,82 @@ pub type UseObserver = Box<dyn Fn(&ObjectKey, u64) + Send + Sync>;
 
 /// All entries.
 pub(super) struct ObjectTable {
-    rows: KeyedRows<PackedRow>,
-    reservation: Reservation,
-    ranking: Ranking,
-    readers: OpenBodies,
-    absent: HashMap<FileId, Arc<Absent>, RandomState>,
-    /// Key prefixes of the objects that a node of higher rank holds too, least recently used first.
-    duplicates: VecDeque<u64>,
-    /// Until which [`ObjectTable::written_bytes`] a use is expected, by key prefix.
-    expected: HashMap<u64, u64, RandomState>,
+    shards: KeyShards<RwLock<TableShard>>,
+    ledger: Padded<Mutex<TableLedger>>,
+    totals: Padded<TableTotals>,
     budget_bytes: u64,
-    /// The keys that are never evicted, and the sum of their charges.
-    protected: BTreeSet<ObjectKey>,
-    protected_bytes: u64,
-    pub(super) observer: Option<UseObserver>,
+    pub(super) observer: OnceLock<UseObserver>,
     metrics: StoreMetrics,
+}
+
+/// Figures that can be read without the ledger.
+#[derive(Default)]
+struct TableTotals {
+    written_bytes: AtomicU64,
+    rows: AtomicUsize,
+    claimed_rows: AtomicUsize,
+}
+
+/// A key that does not change while this exists.
+pub(super) struct LockedKey<'a> {
+    table: &'a ObjectTable,
+    shard: RwLockReadGuard<'a, TableShard>,
+    at: Option<usize>,
+}
+
+/// Room for a key's row, until it is inserted. `None` if the key has a row already.
+pub(super) struct RowClaim<'a>(Option<&'a AtomicUsize>);
+
+impl Drop for RowClaim<'_> {
+    fn drop(&mut self) {
+        if let Some(claimed_rows) = self.0 {
+            claimed_rows.fetch_sub(1, Ordering::SeqCst);
+        }
+    }
+}
+
+impl LockedKey<'_> {
+    pub(super) fn entry(&self) -> Option<TableEntry<'_>> {
+        self.row().map(|row| self.shard.unpack(row))
+    }
+
+    /// Counts uses of the key's object; false if there is none.
+    pub(super) fn add_uses(&self, count: u8) -> bool {
+        let Some(at) = self.at else { return false };
+        let row = &self.shard.rows[at];
+        if count > 0 {
+            if row.stamp.uses() == 0 {
+                self.table.metrics.admitted.inc();
+            }
+            row.stamp.add_uses(count, self.table.written_bytes());
+            (0..count).for_each(|_| self.table.report_use(self.shard.rows.key(at), row.bytes()));
+        }
+        true
+    }
+
+    pub(super) fn count_uses(&self) -> u8 {
+        self.row().map_or(0, |row| row.stamp.uses())
+    }
+
+    pub(super) fn is_popular(&self) -> bool {
+        self.count_uses() >= POPULAR_USES
+    }
+
+    pub(super) fn mark_popular(&self) {
+        if let Some(row) = self.row() {
+            row.stamp.add_uses(POPULAR_USES, self.table.written_bytes());
+        }
+    }
+
+    pub(super) fn mark_needs_disk(&self) {
+        if let Some(row) = self.row() {
+            row.set_flag(RowFlag::NeedsDisk, true);
+        }
+    }
+
+    fn row(&self) -> Option<&PackedRow> {
+        self.at.map(|at| &self.shard.rows[at])
+    }
 }
 
 impl std::fmt::Debug for ObjectTable {
@@ -68,264 +137,225 @@ impl std::fmt::Debug for ObjectTable {
 impl ObjectTable {
     /// Creates an empty table, to which up to `restored_bytes` will be restored.
     pub(super) fn new(budget: &Arc<Budget>, restored_bytes: u64, metrics: StoreMetrics) -> Self {
-        let mut ranking = Ranking::new(None);
-        ranking.advance(restored_bytes);
+        let ledger = TableLedger::new(budget.empty_reservation(), restored_bytes);
         Self {
-            rows: KeyedRows::new(),
-            reservation: budget.empty_reservation(),
-            ranking,
-            readers: OpenBodies::default(),
-            absent: HashMap::default(),
-            duplicates: VecDeque::new(),
-            expected: HashMap::default(),
+            shards: KeyShards::default(),
+            ledger: Padded(Mutex::new(ledger)),
+            totals: Padded(TableTotals {
+                written_bytes: restored_bytes.into(),
+                ..TableTotals::default()
+            }),
             budget_bytes: budget.limit(),
-            protected: BTreeSet::new(),
-            protected_bytes: 0,
-            observer: None,
+            observer: OnceLock::new(),
             metrics,
         }
     }
 
     /// Adds an object of an earlier process, which is older than those restored so far.
-    pub(super) fn restore(
-        &mut self,
-        key: ObjectKey,
-        catalog_row: &CatalogRow,
-        charge: Reservation,
-    ) {
-        let stored_at_bytes = self.written_bytes().saturating_sub(self.evictable_bytes());
-        if catalog_row.is_prefetched {
-            self.expected
-                .insert(key_prefix(&key), stored_at_bytes.saturating_add(self.budget_bytes));
-        }
-        let row = PackedRow::new(catalog_row, UseStamp::new(stored_at_bytes, RESTORED_USES));
-        self.add_row(key, row, catalog_row, charge);
+    pub(super) fn restore(&self, key: ObjectKey, catalog_row: &CatalogRow, charge: Reservation) {
+        self.change_shard(&key, |ledger, shard| {
+            let stored_at_bytes = self.written_bytes().saturating_sub(ledger.evictable_bytes());
+            if catalog_row.is_prefetched {
+                let until_bytes = stored_at_bytes.saturating_add(self.budget_bytes);
+                ledger.expected.insert(key_prefix(&key), until_bytes);
+            }
+            let row = PackedRow::new(catalog_row, UseStamp::new(stored_at_bytes, RESTORED_USES));
+            ledger.add_row(shard, key, row, catalog_row, charge);
+        });
     }
 
     pub(super) fn len(&self) -> usize {
-        self.rows.len()
+        self.totals.rows.load(Ordering::SeqCst)
     }
 
-    pub(super) fn get(&self, key: &ObjectKey) -> Option<TableEntry<'_>> {
-        self.find_row(key).map(|row| self.unpack(row))
+    /// The charges of all objects that were inserted: the clock of the eviction policy.
+    pub(super) fn written_bytes(&self) -> u64 {
+        self.totals.written_bytes.load(Ordering::Relaxed)
     }
 
-    /// Counts `count` uses of an object, if `serve` returns something for it.
-    pub(super) fn use_entry<T>(
-        &self,
-        key: &ObjectKey,
-        count: u8,
-        serve: impl FnOnce(Option<TableEntry<'_>>) -> Option<T>,
-    ) -> Option<T> {
-        let Some(row) = self.find_row(key) else { return serve(None) };
-        let served = serve(Some(self.unpack(row)))?;
-        if count > 0 {
-            if row.stamp.uses() == 0 {
-                self.metrics.admitted.inc();
-            }
-            row.stamp.add_uses(count, self.written_bytes());
-            (0..count).for_each(|_| self.report_use(key, row.bytes()));
+    /// Looks a key up. The caller must not use the table again before it drops the result.
+    pub(super) fn lock_key(&self, key: &ObjectKey) -> LockedKey<'_> {
+        let shard = read(self.shards.for_key(key));
+        LockedKey { table: self, at: shard.rows.find(key), shard }
+    }
+
+    /// Claims a row for a key in its turn; `None` if that could exceed `rows_max`.
+    pub(super) fn claim_row(&self, key: &ObjectKey, rows_max: usize) -> Option<RowClaim<'_>> {
+        if self.lock_key(key).at.is_some() {
+            return Some(RowClaim(None));
         }
-        Some(served)
-    }
-
-    /// Counts a use of an object.
-    pub(super) fn on_use(&self, key: &ObjectKey) {
-        self.use_entry(key, 1, |_| Some(()));
+        let other_claims = self.totals.claimed_rows.fetch_add(1, Ordering::SeqCst);
+        let claim = RowClaim(Some(&self.totals.claimed_rows));
+        (self.len() + other_claims < rows_max).then_some(claim)
     }
 
     /// Inserts an object, with its `body` if that is in use. Returns the object that it replaces, whose
     /// uses it inherits.
     pub(super) fn insert(
-        &mut self,
+        &self,
         key: ObjectKey,
         catalog_row: &CatalogRow,
         charge: Reservation,
         body: Option<&Arc<Body>>,
     ) -> Option<TakenObject> {
-        self.ranking.advance(catalog_row.charge_bytes);
-        let old = self.rows.remove(&key);
-        let stamp = match &old {
-            Some(old) => UseStamp::new(self.written_bytes(), old.stamp.uses()),
-            None => self.stamp_new_key(&key, catalog_row.charge_bytes),
-        };
-        let row = PackedRow::new(catalog_row, stamp);
-        if let Some(same) = old.as_ref().filter(|old| old.object_id == catalog_row.object_id) {
-            row.set_flag(RowFlag::Duplicate, same.has_flag(RowFlag::Duplicate));
+        let replaced = self.change_shard(&key, |ledger, shard| {
+            ledger.ranking.advance(catalog_row.charge_bytes);
+            let old = shard.rows.remove(&key);
+            let stamp = match &old {
+                Some(old) => UseStamp::new(ledger.ranking.now_bytes(), old.stamp.uses()),
+                None => self.stamp_new_key(ledger, &key, catalog_row.charge_bytes),
+            };
+            let row = PackedRow::new(catalog_row, stamp);
+            if let Some(same) = old.as_ref().filter(|old| old.object_id == catalog_row.object_id) {
+                row.set_flag(RowFlag::Duplicate, same.has_flag(RowFlag::Duplicate));
+            }
+            let replaced = old.map(|old| ledger.release_row(shard, key, &old));
+            if let Some(body) = body {
+                shard.readers.open(catalog_row.file, || Arc::clone(body));
+            }
+            ledger.add_row(shard, key, row, catalog_row, charge);
+            replaced
+        });
+        if replaced.is_none() {
+            self.report_use(&key, catalog_row.charge_bytes);
         }
-        let replaced = old.map(|old| self.release_row(key, &old));
-        if let Some(body) = body {
-            self.readers.open(catalog_row.file, || Arc::clone(body));
-        }
-        self.add_row(key, row, catalog_row, charge);
         replaced
     }
 
     /// Also counts the key if a store with 50 percent more room would still have had it.
-    fn stamp_new_key(&mut self, key: &ObjectKey, bytes: u64) -> UseStamp {
-        let entries = self.count_evictable();
-        let (stamp, later_evictions) = self.ranking.on_insert(key_prefix(key), entries);
-        if later_evictions.is_some_and(|evictions| evictions <= self.len() / 2) {
+    fn stamp_new_key(&self, ledger: &mut TableLedger, key: &ObjectKey, bytes: u64) -> UseStamp {
+        let entries = ledger.count_evictable();
+        let (stamp, later_evictions) = ledger.ranking.on_insert(key_prefix(key), entries);
+        if later_evictions.is_some_and(|evictions| evictions <= ledger.rows / 2) {
             self.metrics.ghost_hits.inc();
             self.metrics.ghost_hit_bytes.inc_by(bytes);
         }
-        self.report_use(key, bytes);
         stamp
     }
 
     fn report_use(&self, key: &ObjectKey, bytes: u64) {
-        if let Some(observe) = &self.observer {
+        if let Some(observe) = self.observer.get() {
             observe(key, bytes);
         }
     }
 
-    fn add_row(
-        &mut self,
-        key: ObjectKey,
-        row: PackedRow,
-        catalog_row: &CatalogRow,
-        charge: Reservation,
-    ) {
-        if let Some(absent) = Absent::read(catalog_row.chunks, &catalog_row.absent) {
-            self.absent.insert(catalog_row.file, Arc::new(absent));
-            row.set_flag(RowFlag::Sparse, true);
-        }
-        if catalog_row.is_protected {
-            self.protected.insert(key);
-            self.protected_bytes += row.bytes();
-        }
-        self.reservation.merge(charge);
-        self.rows.push(key, row);
-    }
-
     /// Removes an object.
-    pub(super) fn take(&mut self, key: &ObjectKey) -> Option<TakenObject> {
-        let row = self.rows.remove(key)?;
-        self.expected.remove(&key_prefix(key));
-        Some(self.release_row(*key, &row))
-    }
-
-    /// Removes what is kept beside a row that was removed.
-    fn release_row(&mut self, key: ObjectKey, row: &PackedRow) -> TakenObject {
-        if row.has_flag(RowFlag::Protected) {
-            self.protected.remove(&key);
-            self.protected_bytes -= row.bytes();
-        }
-        self.absent.remove(&row.file);
-        let reservation = self.reservation.split(row.bytes());
-        let entry = self.unpack(row);
-        let reclaim =
-            Reclaim { body: entry.body(), chunks: entry.chunks, reservation, is_deleted: false };
-        TakenObject {
-            key,
-            object_id: row.object_id,
-            reader: self.readers.remove(row.file),
-            reclaim,
-        }
+    pub(super) fn take(&self, key: &ObjectKey) -> Option<TakenObject> {
+        self.change_shard(key, |ledger, shard| ledger.take_row(shard, key))
     }
 
     /// Excludes an object from eviction, or includes it again.
-    pub(super) fn set_protected(&mut self, key: &ObjectKey, is_protected: bool) {
-        let Some(row) = self.find_row(key) else { return };
-        row.set_flag(RowFlag::Protected, is_protected);
-        let bytes = row.bytes();
-        if is_protected && self.protected.insert(*key) {
-            self.protected_bytes += bytes;
-        } else if !is_protected && self.protected.remove(key) {
-            self.protected_bytes -= bytes;
-        }
+    pub(super) fn set_protected(&self, key: &ObjectKey, is_protected: bool) {
+        self.change_shard(key, |ledger, shard| {
+            let Some(row) = shard.find_row(key) else { return };
+            row.set_flag(RowFlag::Protected, is_protected);
+            if is_protected && ledger.protected.insert(*key) {
+                ledger.protected_bytes += row.bytes();
+            } else if !is_protected && ledger.protected.remove(key) {
+                ledger.protected_bytes -= row.bytes();
+            }
+        });
     }
 
     pub(super) fn list_protected(&self) -> Vec<(ObjectKey, ObjectId)> {
-        self.protected.iter().filter_map(|key| Some((*key, self.get(key)?.object_id))).collect()
+        let describe = |key: &ObjectKey| Some((*key, self.lock_key(key).row()?.object_id));
+        lock(&self.ledger).protected.iter().filter_map(describe).collect()
     }
 
     /// The charge and the number of protected objects.
     pub(super) fn protected_usage(&self) -> (u64, usize) {
-        (self.protected_bytes, self.protected.len())
+        let ledger = lock(&self.ledger);
+        (ledger.protected_bytes, ledger.protected.len())
     }
 
     /// Records that the object has a new manifest.
-    pub(super) fn renew(&mut self, key: &ObjectKey, useless_at_s: u32, growth: Reservation) {
-        if let Some(at) = self.rows.find(key) {
-            let row = &mut self.rows[at];
+    pub(super) fn renew(&self, key: &ObjectKey, useless_at_s: u32, growth: Reservation) {
+        self.grow_and_change(key, growth, |row| {
             row.generation = row.generation.wrapping_add(1);
             row.useless_at_s = useless_at_s;
-        }
-        self.grow(key, growth);
+        });
     }
 
     /// Records that the object has another chunk.
-    pub(super) fn grow(&mut self, key: &ObjectKey, growth: Reservation) {
-        let Some(at) = self.rows.find(key) else { return };
-        self.ranking.advance(growth.bytes());
-        let row = &mut self.rows[at];
-        row.set_bytes(row.bytes() + growth.bytes());
-        row.stamp.add_uses(0, self.ranking.now_bytes());
-        if row.has_flag(RowFlag::Protected) {
-            self.protected_bytes += growth.bytes();
-        }
-        self.reservation.merge(growth);
+    pub(super) fn grow(&self, key: &ObjectKey, growth: Reservation) {
+        self.grow_and_change(key, growth, |_| {});
     }
 
-    /// The charges of all objects that were inserted: the clock of the eviction policy.
-    pub(super) fn written_bytes(&self) -> u64 {
-        self.ranking.now_bytes()
-    }
-
-    pub(super) fn mark_popular(&self, key: &ObjectKey) {
-        if let Some(row) = self.find_row(key) {
-            row.stamp.add_uses(POPULAR_USES, self.written_bytes());
-        }
+    fn grow_and_change(
+        &self,
+        key: &ObjectKey,
+        growth: Reservation,
+        change: impl FnOnce(&mut PackedRow),
+    ) {
+        self.change_shard(key, |ledger, shard| {
+            let Some(at) = shard.rows.find(key) else { return };
+            ledger.ranking.advance(growth.bytes());
+            let row = &mut shard.rows[at];
+            change(row);
+            row.set_bytes(row.bytes() + growth.bytes());
+            row.stamp.add_uses(0, ledger.ranking.now_bytes());
+            if row.has_flag(RowFlag::Protected) {
+                ledger.protected_bytes += growth.bytes();
+            }
+            ledger.reservation.merge(growth);
+        });
     }
 
     /// Makes an object popular, and keeps it warm until the store has written its budget again.
-    pub(super) fn expect_use(&mut self, key: &ObjectKey) {
-        if self.rows.find(key).is_some() {
-            self.mark_popular(key);
+    pub(super) fn expect_use(&self, key: &ObjectKey) {
+        let mut ledger = lock(&self.ledger);
+        let locked = self.lock_key(key);
+        if locked.at.is_some() {
+            locked.mark_popular();
             let until_bytes = self.written_bytes().saturating_add(self.budget_bytes);
-            self.expected.insert(key_prefix(key), until_bytes);
+            ledger.expected.insert(key_prefix(key), until_bytes);
         }
     }
 
-    pub(super) fn mark_needs_disk(&self, key: &ObjectKey) {
-        if let Some(row) = self.find_row(key) {
-            row.set_flag(RowFlag::NeedsDisk, true);
-        }
-    }
-
-    pub(super) fn is_popular(&self, key: &ObjectKey) -> bool {
-        self.count_uses(key) >= POPULAR_USES
-    }
-
-    pub(super) fn count_uses(&self, key: &ObjectKey) -> u8 {
-        self.find_row(key).map_or(0, |row| row.stamp.uses())
-    }
-
-    /// The objects after `key`, sorted.
-    pub(super) fn after(
+    /// Describes up to `limit` objects after `key`, in key order. Locks one shard at a time.
+    pub(super) fn list_after<T>(
         &self,
         key: Option<ObjectKey>,
-    ) -> impl Iterator<Item = (&ObjectKey, TableEntry<'_>)> {
-        let positions = self.rows.list_from(key.unwrap_or(lowest_key(0)));
-        let entries = positions.map(|at| (self.rows.key(at), self.unpack(&self.rows[at])));
-        entries.skip_while(move |(first, _)| Some(**first) == key)
+        limit: usize,
+        describe: impl Fn(&ObjectKey, TableEntry<'_>) -> T,
+    ) -> Vec<T> {
+        let first = key.unwrap_or(lowest_key(0));
+        let mut listed = Vec::new();
+        for number in find_shard(&first)..SHARDS {
+            if listed.len() == limit {
+                break;
+            }
+            let shard = read(&self.shards[number]);
+            let later = shard.rows.list_from(first).filter(|at| Some(*shard.rows.key(*at)) != key);
+            let wanted = later.take(limit - listed.len());
+            listed.extend(
+                wanted.map(|at| describe(shard.rows.key(at), shard.unpack(&shard.rows[at]))),
+            );
+        }
+        listed
     }
 
-    fn count_evictable(&self) -> usize {
-        self.len() - self.protected.len()
+    fn change_shard<T>(
+        &self,
+        key: &ObjectKey,
+        change: impl FnOnce(&mut TableLedger, &mut TableShard) -> T,
+    ) -> T {
+        let mut ledger = lock(&self.ledger);
+        let mut shard = write(self.shards.for_key(key));
+        let changed = change(&mut ledger, &mut shard);
+        self.publish_totals(&ledger);
+        changed
     }
 
-    fn evictable_bytes(&self) -> u64 {
-        self.reservation.bytes() - self.protected_bytes
+    fn publish_totals(&self, ledger: &TableLedger) {
+        self.totals.written_bytes.store(ledger.ranking.now_bytes(), Ordering::Relaxed);
+        self.totals.rows.store(ledger.rows, Ordering::SeqCst);
+        self.metrics.objects.set(i64::try_from(ledger.rows).unwrap_or(i64::MAX));
     }
 
-    fn find_row(&self, key: &ObjectKey) -> Option<&PackedRow> {
-        self.rows.find(key).map(|at| &self.rows[at])
-    }
-
-    fn unpack(&self, row: &PackedRow) -> TableEntry<'_> {
-        let absent = if row.has_flag(RowFlag::Sparse) { self.absent.get(&row.file) } else { None };
-        row.unpack(absent, &self.readers)
+    /// Holds all that a change of this key holds.
+    #[cfg(test)]
+    pub(super) fn stall_change(&self, key: &ObjectKey) -> impl Sized + use<'_> {
+        (lock(&self.ledger), write(self.shards.for_key(key)))
     }
 }

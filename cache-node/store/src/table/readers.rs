@@ -3,31 +3,21 @@
 //! Invariant: all readers of a file share one [`Body`].
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 use foldhash::fast::RandomState;
 
 use crate::body::Body;
 use crate::{FileId, lock};
 
-/// Number of locks, so that readers of different objects rarely share one.
-const SHARDS: usize = 32;
-
-type BodiesByFile = HashMap<FileId, Weak<Body>, RandomState>;
-
-/// Aligned to a cache line of its own.
+/// The bodies of one shard that are in use, and some that were in use recently.
 #[derive(Debug, Default)]
-#[repr(align(64))]
-struct BodyShard(Mutex<BodiesByFile>);
-
-/// The bodies in use, and some that were in use recently.
-#[derive(Debug, Default)]
-pub(super) struct OpenBodies(Box<[BodyShard; SHARDS]>);
+pub(super) struct OpenBodies(Mutex<HashMap<FileId, Weak<Body>, RandomState>>);
 
 impl OpenBodies {
     /// Returns the file's body, which `create` makes if it is not in use.
     pub(super) fn open(&self, file: FileId, create: impl FnOnce() -> Arc<Body>) -> Arc<Body> {
-        let mut bodies = self.lock_shard(file);
+        let mut bodies = lock(&self.0);
         if let Some(body) = bodies.get(&file).and_then(Weak::upgrade) {
             return body;
         }
@@ -41,15 +31,11 @@ impl OpenBodies {
     }
 
     pub(super) fn is_held(&self, file: FileId) -> bool {
-        self.lock_shard(file).get(&file).is_some_and(|body| body.strong_count() > 0)
+        lock(&self.0).get(&file).is_some_and(|body| body.strong_count() > 0)
     }
 
     /// Forgets a file, and returns its body if it is in use.
     pub(super) fn remove(&self, file: FileId) -> Option<Arc<Body>> {
-        self.lock_shard(file).remove(&file)?.upgrade()
-    }
-
-    fn lock_shard(&self, file: FileId) -> MutexGuard<'_, BodiesByFile> {
-        lock(&self.0[file.0 as usize % SHARDS].0)
+        lock(&self.0).remove(&file)?.upgrade()
     }
 }

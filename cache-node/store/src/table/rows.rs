@@ -65,10 +65,6 @@ impl<T> KeyedRows<T> {
         Self { pages: RowPages(Vec::new()), len: 0, blocks: BTreeMap::new() }
     }
 
-    pub(super) fn len(&self) -> usize {
-        self.len
-    }
-
     pub(super) fn key(&self, at: usize) -> &ObjectKey {
         &self.pages.get(at).0
     }
@@ -175,7 +171,7 @@ mod tests {
                     model.insert(key, row);
                 }
             }
-            assert_eq!(rows.len(), model.len());
+            assert_eq!(rows.len, model.len());
             for first in [0, 450, 901, KEYS].map(build_key) {
                 let listed = rows.list_from(first).map(|at| (rows.key(at), &rows[at]));
                 assert!(listed.eq(model.range(first..)));

@@ -7,23 +7,29 @@
 
 use std::collections::HashSet;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, RwLockReadGuard, RwLockWriteGuard};
 
 use shoal_eviction::UseStamp;
 use shoal_proto::limits::SMALL_OBJECT_BYTES_MAX;
 use shoal_proto::{ObjectId, ObjectKey};
 
 use super::entry::{PackedRow, RowFlag, TableEntry, TakenObject};
+use super::ledger::TableLedger;
 use super::rows::{key_prefix, lowest_key};
+use super::shard::TableShard;
 use super::{COLD_AFTER_DIVISOR, ObjectTable};
 use crate::absent::Absent;
 use crate::budget::Reservation;
-use crate::{FileId, trim};
+use crate::shards::SHARDS;
+use crate::turns::Turn;
+use crate::{FileId, lock, read, trim, write};
 
 /// Most duplicates that are skipped in one search for a cold one.
 const WARM_DUPLICATES_MAX: usize = 16;
-/// Most objects in a batch, which is selected under one lock and deleted by one write.
+/// Most objects in a batch, which is deleted by one write.
 const BATCH_OBJECTS_MAX: usize = 32;
+/// Most selections for a batch. One is wasted if its victim is opened meanwhile, or its shard is busy.
+const SELECTIONS_MAX: usize = 2 * BATCH_OBJECTS_MAX + SHARDS;
 /// A batch makes room for later objects too: up to the stored objects, and bytes, divided by this number.
 const AHEAD_DIVISOR: usize = 256;
 
@@ -83,161 +89,227 @@ pub(crate) struct TrimmedEnd {
 
 /// A marked duplicate, ordered by its last use.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct MarkedDuplicate {
+struct MarkedDuplicate {
     used_at_bytes: u64,
     key_prefix: u64,
 }
 
+/// A trimmed end, and the lock that keeps new readers from its object.
+pub(crate) type LockedEnd<'a> = (TrimmedEnd, RwLockWriteGuard<'a, TableShard>);
+
 impl ObjectTable {
-    /// Removes a batch of victims, of which the last may be a part. It is empty if all objects are in
-    /// use, and may free less than is missing.
+    /// Removes a batch of victims, of which the last may be a part, and extends `turn` to them. The
+    /// batch is empty if all objects are in use or in busy shards, and may free less than is missing.
     pub(crate) fn take_victims(
-        &mut self,
+        &self,
         need: RoomNeed,
-    ) -> (Vec<TakenObject>, Option<TrimmedEnd>) {
-        let ahead_objects = self.count_evictable() / AHEAD_DIVISOR;
-        let ahead_bytes = need.missing_bytes.max(self.evictable_bytes() / AHEAD_DIVISOR as u64);
+        turn: &mut Turn<'_>,
+    ) -> (Vec<TakenObject>, Option<LockedEnd<'_>>) {
+        let ledger = &mut *lock(&self.ledger);
+        let ahead_objects = ledger.count_evictable() / AHEAD_DIVISOR;
+        let ahead_bytes = need.missing_bytes.max(ledger.evictable_bytes() / AHEAD_DIVISOR as u64);
         let mut taken = Vec::new();
         let mut freed_bytes = 0;
-        while taken.len() < BATCH_OBJECTS_MAX {
-            let duplicate = self.pop_cold_duplicate(&need);
-            let Some(at) = duplicate.or_else(|| self.select_victim(&need)) else { break };
-            let key = *self.rows.key(at);
-            if duplicate.is_none() && !need.is_useless(&self.rows[at]) {
-                let missing_bytes = need.missing_bytes.saturating_sub(freed_bytes);
-                if let Some(part) = self.trim_tail(at, missing_bytes, need.trim_from_bytes) {
-                    return (taken, Some(part));
-                }
-                let entries = self.count_evictable();
-                self.ranking.on_evict(key_prefix(&key), self.rows[at].stamp.uses(), entries);
+        for _ in 0..SELECTIONS_MAX {
+            let duplicate = self.pop_cold_duplicate(ledger, &need, turn);
+            let Some(key) = duplicate.or_else(|| self.select_victim(ledger, &need, turn)) else {
+                break;
+            };
+            if !turn.try_add(&key) {
+                continue;
             }
-            freed_bytes += self.rows[at].bytes();
-            taken.extend(self.take(&key));
+            let mut shard = write(self.shards.for_key(&key));
+            // A reader may have opened the object since its selection.
+            let Some(at) = shard.rows.find(&key).filter(|at| !shard.is_held(*at)) else {
+                ledger.duplicates.extend(duplicate.as_ref().map(key_prefix));
+                continue;
+            };
+            if duplicate.is_some() {
+                self.metrics.last_copies_spared.inc();
+            } else if !need.is_useless(&shard.rows[at]) {
+                let missing_bytes = need.missing_bytes.saturating_sub(freed_bytes);
+                let part = trim_tail(ledger, &mut shard, at, missing_bytes, need.trim_from_bytes);
+                if let Some(part) = part {
+                    return (taken, Some((part, shard)));
+                }
+                let entries = ledger.count_evictable();
+                ledger.ranking.on_evict(key_prefix(&key), shard.rows[at].stamp.uses(), entries);
+            }
+            freed_bytes += shard.rows[at].bytes();
+            taken.extend(ledger.take_row(&mut shard, &key));
+            self.publish_totals(ledger);
             let is_ahead = taken.len() >= ahead_objects || freed_bytes >= ahead_bytes;
-            if freed_bytes >= need.missing_bytes && is_ahead {
+            if taken.len() == BATCH_OBJECTS_MAX || (freed_bytes >= need.missing_bytes && is_ahead) {
                 break;
             }
         }
         (taken, None)
     }
 
-    fn select_victim(&self, need: &RoomNeed) -> Option<usize> {
-        let cached_bytes = self.evictable_bytes();
-        let rank = |at: usize| match &self.rows[at] {
-            row if !need.allows(row) => None,
-            row if need.is_useless(row) => Some(i64::MAX),
-            row => Some(self.ranking.rank(&row.stamp, row.bytes(), cached_bytes)),
+    /// Samples the rows of all shards as if they were one list.
+    fn select_victim(
+        &self,
+        ledger: &TableLedger,
+        need: &RoomNeed,
+        turn: &Turn<'_>,
+    ) -> Option<ObjectKey> {
+        let mut rows = 0;
+        let starts = ledger.rows_per_shard.map(|count| {
+            rows += count;
+            rows - count
+        });
+        let locate = |position: usize| {
+            let number = starts.partition_point(|start| *start <= position) - 1;
+            (number, position - starts[number])
         };
-        self.ranking.select(self.len(), rank, |at| self.readers.is_held(self.rows[at].file))
-    }
-
-    /// Evicts the end of a large object. The rest loses its uses, so it follows soon unless it is read.
-    fn trim_tail(&mut self, at: usize, missing_bytes: u64, from_bytes: u64) -> Option<TrimmedEnd> {
-        let TableEntry { file, object_id, length, chunk_size, chunks, absent, .. } =
-            self.unpack(&self.rows[at]);
-        let trim =
-            trim::plan(length, chunk_size, absent.map(Arc::as_ref), missing_bytes, from_bytes)?;
-        let absent = self.absent.entry(file).or_insert_with(|| Arc::new(Absent::none(chunks)));
-        absent.mark_missing(trim.first..chunks);
-        let key = *self.rows.key(at);
-        let row = &mut self.rows[at];
-        let reservation = self.reservation.split(trim.freed_bytes.min(row.bytes()));
-        row.set_flag(RowFlag::Sparse, true);
-        row.set_bytes(row.bytes() - reservation.bytes());
-        row.stamp = UseStamp::new(row.stamp.used_at_bytes(), 0);
-        Some(TrimmedEnd {
-            key,
-            file,
-            object_id,
-            absent: Arc::clone(absent),
-            chunks: trim.first..chunks,
-            bytes: u64::from(trim.first) * u64::from(chunk_size)..length,
-            reservation,
-            charge_bytes: row.bytes(),
-        })
+        let cached_bytes = ledger.evictable_bytes();
+        let rank = |position: usize| {
+            let (number, at) = locate(position);
+            match &read(&self.shards[number]).rows[at] {
+                row if !need.allows(row) || turn.has_found_busy(number) => None,
+                row if need.is_useless(row) => Some(i64::MAX),
+                row => Some(ledger.ranking.rank(&row.stamp, row.bytes(), cached_bytes)),
+            }
+        };
+        let is_held = |position: usize| {
+            let (number, at) = locate(position);
+            read(&self.shards[number]).is_held(at)
+        };
+        let (number, at) = locate(ledger.ranking.select(rows, rank, is_held)?);
+        Some(*read(&self.shards[number]).rows.key(at))
     }
 
     /// Prepares an object for the list of duplicates, if this version is stored.
-    pub(crate) fn mark_duplicate(
+    fn mark_duplicate(
         &self,
+        ledger: &TableLedger,
         key: &ObjectKey,
         object: ObjectId,
     ) -> Option<MarkedDuplicate> {
-        let at = self.rows.find(key).filter(|at| self.rows[*at].object_id == object)?;
-        self.rows[at].set_flag(RowFlag::Duplicate, true);
-        Some(MarkedDuplicate { used_at_bytes: self.find_last_use(at), key_prefix: key_prefix(key) })
+        let locked = self.lock_key(key);
+        let row = locked.row().filter(|row| row.object_id == object)?;
+        row.set_flag(RowFlag::Duplicate, true);
+        let used_at_bytes = ledger.find_last_use(key, row);
+        Some(MarkedDuplicate { used_at_bytes, key_prefix: key_prefix(key) })
     }
 
-    pub(crate) fn set_duplicates(&mut self, sorted: &[MarkedDuplicate]) {
-        self.duplicates = sorted.iter().map(|marked| marked.key_prefix).collect();
+    pub(crate) fn set_duplicates(&self, duplicates: Vec<(ObjectKey, ObjectId)>) {
+        let mark = |(key, object)| self.mark_duplicate(&lock(&self.ledger), &key, object);
+        let mut marked: Vec<_> = duplicates.into_iter().filter_map(mark).collect();
+        marked.sort_unstable();
+        let sorted = marked.iter().map(|marked| marked.key_prefix).collect();
+        lock(&self.ledger).duplicates = sorted;
     }
 
-    pub(crate) fn add_duplicate(&mut self, key: &ObjectKey, object: ObjectId) {
-        if let Some(marked) = self.mark_duplicate(key, object) {
-            self.duplicates.push_back(marked.key_prefix);
+    pub(crate) fn add_duplicate(&self, key: &ObjectKey, object: ObjectId) {
+        let mut ledger = lock(&self.ledger);
+        if let Some(marked) = self.mark_duplicate(&ledger, key, object) {
+            ledger.duplicates.push_back(marked.key_prefix);
         }
     }
 
-    /// Unlists a duplicate that is cold once the new bytes are stored, and returns its position.
-    fn pop_cold_duplicate(&mut self, need: &RoomNeed) -> Option<usize> {
+    /// Unlists a duplicate that is cold once the new bytes are stored, and extends `turn` to it.
+    fn pop_cold_duplicate(
+        &self,
+        ledger: &mut TableLedger,
+        need: &RoomNeed,
+        turn: &mut Turn<'_>,
+    ) -> Option<ObjectKey> {
         let written_bytes = self.written_bytes();
         let mut skipped = 0;
-        while skipped < WARM_DUPLICATES_MAX.min(self.duplicates.len()) {
-            let prefix = self.duplicates.pop_front()?;
-            let Some(at) = self.find_duplicate(prefix) else { continue };
-            let row = &self.rows[at];
+        while skipped < WARM_DUPLICATES_MAX.min(ledger.duplicates.len()) {
+            let prefix = ledger.duplicates.pop_front()?;
+            let Some((shard, at)) = self.find_duplicate(prefix) else { continue };
+            let (key, row) = (shard.rows.key(at), &shard.rows[at]);
             let can_borrow =
                 row.length() <= SMALL_OBJECT_BYTES_MAX && !row.has_flag(RowFlag::NeedsDisk);
-            let used_at_bytes = self.find_last_use(at);
+            let used_at_bytes = ledger.find_last_use(key, row);
             let idle_bytes =
                 written_bytes.saturating_add(need.new_bytes).saturating_sub(used_at_bytes);
             let is_cold = idle_bytes >= self.budget_bytes / COLD_AFTER_DIVISOR
                 || (can_borrow && used_at_bytes <= written_bytes);
-            if is_cold && need.allows(row) && !self.readers.is_held(row.file) {
-                self.metrics.last_copies_spared.inc();
-                return Some(at);
+            if is_cold && need.allows(row) && !shard.is_held(at) && turn.try_add(key) {
+                return Some(*key);
             }
-            self.duplicates.push_back(prefix);
+            ledger.duplicates.push_back(prefix);
             skipped += 1;
         }
         None
     }
 
-    /// Removes duplicates with at least `needed_bytes`, warm ones too; none if there are too few.
-    /// Those that wait for an expected use stay.
-    pub(crate) fn take_any_duplicates(&mut self, needed_bytes: u64) -> Option<Vec<TakenObject>> {
+    /// Removes duplicates with at least `needed_bytes`, warm ones too, and extends `turn` to them; none
+    /// if there are too few. Those that wait for an expected use stay.
+    pub(crate) fn take_any_duplicates(
+        &self,
+        needed_bytes: u64,
+        turn: &mut Turn<'_>,
+    ) -> Option<Vec<TakenObject>> {
+        let ledger = &mut *lock(&self.ledger);
         let mut chosen = HashSet::new();
         let mut chosen_bytes = 0;
-        let mut listed = self.duplicates.iter();
+        let mut listed = ledger.duplicates.iter();
         let mut kept = Vec::new();
         while chosen_bytes < needed_bytes {
             let prefix = *listed.next()?;
-            let Some(at) = self.find_duplicate(prefix) else { continue };
-            let row = &self.rows[at];
-            if self.readers.is_held(row.file) || self.find_last_use(at) > self.written_bytes() {
+            let Some((shard, at)) = self.find_duplicate(prefix) else { continue };
+            let (key, row) = (shard.rows.key(at), &shard.rows[at]);
+            let is_expected = ledger.find_last_use(key, row) > self.written_bytes();
+            if shard.is_held(at) || is_expected || !turn.try_add(key) {
                 kept.push(prefix);
-            } else if chosen.insert(*self.rows.key(at)) {
+            } else if chosen.insert(*key) {
                 chosen_bytes += row.bytes();
             }
         }
-        let passed = self.duplicates.len() - listed.len();
-        self.duplicates.drain(..passed);
-        self.duplicates.extend(kept);
+        let passed = ledger.duplicates.len() - listed.len();
+        ledger.duplicates.drain(..passed);
+        ledger.duplicates.extend(kept);
         self.metrics.last_copies_spared.inc_by(chosen.len() as u64);
-        Some(chosen.iter().filter_map(|key| self.take(key)).collect())
+        let take = |key| ledger.take_row(&mut write(self.shards.for_key(key)), key);
+        let taken = chosen.iter().filter_map(take).collect();
+        self.publish_totals(ledger);
+        Some(taken)
     }
 
-    /// The position of a listed duplicate, unless it was replaced or protected since.
-    fn find_duplicate(&self, prefix: u64) -> Option<usize> {
-        let at = self.rows.list_from(lowest_key(prefix)).next()?;
-        let row = &self.rows[at];
-        let is_listed = key_prefix(self.rows.key(at)) == prefix && row.has_flag(RowFlag::Duplicate);
-        (is_listed && !row.has_flag(RowFlag::Protected)).then_some(at)
+    /// The shard and position of a listed duplicate, unless it was replaced or protected since.
+    fn find_duplicate(&self, prefix: u64) -> Option<(RwLockReadGuard<'_, TableShard>, usize)> {
+        let lowest = lowest_key(prefix);
+        let shard = read(self.shards.for_key(&lowest));
+        let at = shard.rows.list_from(lowest).next()?;
+        let row = &shard.rows[at];
+        let is_listed = key_prefix(shard.rows.key(at)) == prefix
+            && row.has_flag(RowFlag::Duplicate)
+            && !row.has_flag(RowFlag::Protected);
+        is_listed.then_some((shard, at))
     }
+}
 
-    /// The value of [`ObjectTable::written_bytes`] at an object's last use, or at an expected one.
-    fn find_last_use(&self, at: usize) -> u64 {
-        let expected = self.expected.get(&key_prefix(self.rows.key(at)));
-        self.rows[at].stamp.used_at_bytes().max(expected.copied().unwrap_or(0))
-    }
+/// Evicts the end of a large object. The rest loses its uses, so it follows soon unless it is read.
+fn trim_tail(
+    ledger: &mut TableLedger,
+    shard: &mut TableShard,
+    at: usize,
+    missing_bytes: u64,
+    from_bytes: u64,
+) -> Option<TrimmedEnd> {
+    let TableEntry { file, object_id, length, chunk_size, chunks, absent, .. } =
+        shard.unpack(&shard.rows[at]);
+    let trim = trim::plan(length, chunk_size, absent.map(Arc::as_ref), missing_bytes, from_bytes)?;
+    let absent = shard.absent.entry(file).or_insert_with(|| Arc::new(Absent::none(chunks)));
+    absent.mark_missing(trim.first..chunks);
+    let key = *shard.rows.key(at);
+    let row = &mut shard.rows[at];
+    let reservation = ledger.reservation.split(trim.freed_bytes.min(row.bytes()));
+    row.set_flag(RowFlag::Sparse, true);
+    row.set_bytes(row.bytes() - reservation.bytes());
+    row.stamp = UseStamp::new(row.stamp.used_at_bytes(), 0);
+    Some(TrimmedEnd {
+        key,
+        file,
+        object_id,
+        absent: Arc::clone(absent),
+        chunks: trim.first..chunks,
+        bytes: u64::from(trim.first) * u64::from(chunk_size)..length,
+        reservation,
+        charge_bytes: row.bytes(),
+    })
 }

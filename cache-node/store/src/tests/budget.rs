@@ -213,7 +213,7 @@ async fn budget_holds_under_concurrent_fills_reads_and_removals() {
         let object = store.get(&key).await.unwrap();
         let length = object.manifest().length();
         small_bytes += if length <= 64 * KIB as u64 { length } else { 0 };
-        charged_bytes += crate::read(&store.shared.table).get(&key).unwrap().bytes();
+        charged_bytes += store.shared.table.lock_key(&key).entry().unwrap().bytes();
     }
     assert_eq!(usage.bytes, charged_bytes);
     assert!(usage.bytes > on_disk + small_bytes, "manifests count, too");

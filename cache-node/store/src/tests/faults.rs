@@ -27,7 +27,8 @@ pub(crate) struct DiskFaults {
 impl DiskFaults {
     /// Whether an operation is about to fail. Cached reads are then skipped, to reach the disk.
     pub(crate) fn is_armed(&self) -> bool {
-        lock(&self.next).is_some()
+        // Not by `lock`, which would list this among the locks of a hit.
+        self.next.lock().unwrap().is_some()
     }
 
     /// Called before each operation; the one chosen by `fail_next` fails once.

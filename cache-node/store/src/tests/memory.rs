@@ -108,3 +108,78 @@ fn a_chunk_put_again_is_charged_once() {
     memory.put_chunk(FileId(1), 1, chunk(9000));
     assert!(memory.has_chunk(FileId(1), 0), "replacing a chunk evicts no other chunk");
 }
+
+const MIB: u64 = 1024 * 1024;
+
+fn scramble(number: u64) -> u64 {
+    (0..3).fold(number + 1, |it, _| (it ^ (it >> 29)).wrapping_mul(0x9e37_79b9_7f4a_7c15)) >> 8
+}
+
+#[test]
+fn one_shard_may_fill_the_cache_until_others_need_their_part() {
+    let memory = memory(32 * MIB);
+    let piece = chunk((MIB - ENTRY_BYTES) as usize);
+    let count_cached =
+        |shard: u64| (0..32).filter(|at| memory.has_chunk(FileId(4 * at + shard), 0)).count();
+    (0..32).for_each(|at| memory.put_chunk(FileId(4 * at), 0, piece.clone()));
+    assert_eq!(count_cached(0), 32);
+    (0..32).for_each(|at| memory.put_chunk(FileId(4 * at + 1), 0, piece.clone()));
+    assert_eq!((count_cached(0), count_cached(1), memory.bytes()), (24, 8, 32 * MIB));
+
+    let _stalled = memory.stall_eviction(FileId(0));
+    memory.put_chunk(FileId(2), 0, piece);
+    assert!(!memory.has_chunk(FileId(2), 0), "it waits for no other shard");
+}
+
+#[test]
+fn limit_and_total_hold_under_contention() {
+    let memory = memory(32 * MIB);
+    let bytes = chunk(MIB as usize);
+    let change = |number: u64| {
+        let file = FileId(scramble(number) % 200);
+        match number % 8 {
+            0 => memory.forget(file, 20),
+            _ => memory.put_chunk(file, number as u32 % 20, bytes.slice(number as usize * 31..)),
+        }
+        assert!(memory.bytes() <= 32 * MIB);
+    };
+    std::thread::scope(|scope| {
+        for thread in 0..4 {
+            scope.spawn(move || (thread * 2_000..(thread + 1) * 2_000).for_each(change));
+        }
+    });
+    (0..200).for_each(|file| memory.forget(FileId(file), 20));
+    assert_eq!((memory.bytes(), memory.gauge.get()), (0, 0));
+}
+
+/// Requests objects of these sizes with a skew, and returns the missed bytes. Halfway, other objects
+/// become popular.
+fn replay(memory: &MemoryCache, objects: u64, sizes_kib: &[usize]) -> usize {
+    let bytes = chunk(CHUNK_BYTES_MIN as usize);
+    let mut missed_bytes = 0;
+    for request in 0..8 * objects {
+        let rank = (scramble(request) % objects).pow(3) / objects.pow(2);
+        let number = rank + request / (4 * objects) * objects;
+        let file = FileId(scramble(!number >> 1) ^ number);
+        let length = sizes_kib[number as usize % sizes_kib.len()] * 1024;
+        for (index, start) in (0..).zip((0..length).step_by(bytes.len())) {
+            if memory.chunk(file, index).is_none() {
+                let piece = bytes.slice(..bytes.len().min(length - start));
+                missed_bytes += piece.len();
+                memory.put_chunk(file, index, piece);
+            }
+        }
+    }
+    missed_bytes
+}
+
+#[test]
+fn shards_miss_hardly_more_than_one_policy() {
+    for (objects, sizes_kib) in [(3_000, &[4, 12, 40, 120, 256][..]), (150, &[600, 1_024, 4_096])] {
+        let sharded = memory(64 * MIB);
+        let undivided = MemoryCache { shards: Box::new([Padded::default()]), ..memory(64 * MIB) };
+        let [sharded, undivided] = [sharded, undivided].map(|it| replay(&it, objects, sizes_kib));
+        println!("{sizes_kib:?} KiB: {sharded} bytes missed with shards, {undivided} without");
+        assert!(sharded <= undivided + undivided / 50, "{sharded} against {undivided}");
+    }
+}

@@ -13,6 +13,7 @@ use crate::budget::Budget;
 use crate::catalog::Catalog;
 use crate::catalog_row::CatalogRow;
 use crate::table::{ObjectTable, RoomNeed};
+use crate::turns::CommitTurns;
 
 const CHILD: &str = "SHOAL_TEST_TABLE_CHILD";
 const ENTRIES: u64 = 200_000;
@@ -46,7 +47,7 @@ fn record(number: u64, length: u64) -> CatalogRow {
 }
 
 /// Distributed like real keys.
-fn spread_key(number: u64) -> ObjectKey {
+pub(super) fn spread_key(number: u64) -> ObjectKey {
     ObjectKey::new(*blake3::hash(&number.to_le_bytes()).as_bytes())
 }
 
@@ -68,11 +69,13 @@ fn child_that_fills_a_table() {
     let gauge = prometheus::IntGauge::new("bytes", "bytes").unwrap();
     let budget = Budget::new(u64::MAX / 4, gauge);
     let metrics = StoreMetrics::new(&Metrics::new().unwrap()).unwrap();
-    let mut table = ObjectTable::new(&budget, 0, metrics);
+    let table = ObjectTable::new(&budget, 0, metrics);
+    let turns = CommitTurns::default();
     let before = resident_bytes();
     for number in 0..3 * ENTRIES {
         if table.len() as u64 >= ENTRIES {
-            assert!(!table.take_victims(RoomNeed::for_object(0)).0.is_empty());
+            let (taken, _) = table.take_victims(RoomNeed::for_object(0), &mut turns.begin_empty());
+            assert!(!taken.is_empty());
         }
         let catalog_row = record(number, 400);
         let reservation = budget.reserve(catalog_row.charge_bytes).unwrap();

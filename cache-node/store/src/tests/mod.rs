@@ -19,6 +19,7 @@ mod read_chunks;
 mod replace;
 mod restart;
 mod round_trip;
+mod shards;
 #[path = "../../../../ci/skip.rs"]
 mod skip;
 mod slices;
@@ -176,5 +177,5 @@ fn copy_directory(from: &Path, to: &Path) {
 }
 
 fn count_uses(store: &Store, number: u64) -> u8 {
-    crate::read(&store.shared.table).count_uses(&key(number))
+    store.shared.table.lock_key(&key(number)).count_uses()
 }

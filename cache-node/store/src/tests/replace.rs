@@ -181,7 +181,7 @@ async fn operation_completes_after_its_future_is_dropped() {
     let finish = Box::pin(partial.finish(CHUNK as u64));
     // The blocking thread could otherwise commit before the first poll returns.
     {
-        let _commits_wait = store.shared.commit_turn();
+        let _commits_wait = store.shared.turns.wait_for([&key(1)]);
         assert!(futures::FutureExt::now_or_never(finish).is_none(), "begun, then dropped");
     }
     drop(partial);
