@@ -57,6 +57,7 @@ mod pins;
 mod registry;
 mod sites;
 mod store;
+mod striped;
 mod transfer;
 
 use std::sync::Arc;
@@ -78,6 +79,8 @@ pub use pins::PinMetrics;
 pub use registry::Metrics;
 pub use sites::{FindingLabels, SiteCounters, SiteMetrics};
 pub use store::StoreMetrics;
+use striped::Stripe;
+pub use striped::{StripedBuilder, StripedCounter, StripedHistogram, StripedVec};
 pub use transfer::TransferMetrics;
 
 /// Histogram buckets in seconds, from a memory hit to a stalled origin.
@@ -93,12 +96,12 @@ metrics! {
     /// Metrics of the edge.
     pub struct EdgeMetrics {
         /// Requests answered, by the source of the response.
-        requests: PerSource = counters("shoal_edge_requests_total", "tier");
+        requests: PerSource = striped_counters("shoal_edge_requests_total", "tier");
         /// Body bytes sent to clients, by their source.
-        response_bytes: PerSource = counters("shoal_edge_response_bytes_total", "tier");
+        response_bytes: PerSource = striped_counters("shoal_edge_response_bytes_total", "tier");
         /// Seconds from a request's arrival to its response headers, by the source of the response.
-        first_byte_seconds: PerSource<Histogram> =
-            histograms("shoal_edge_first_byte_seconds", "tier", &FIRST_BYTE_S);
+        first_byte_seconds: PerSource<StripedHistogram> =
+            striped_histograms("shoal_edge_first_byte_seconds", "tier", &FIRST_BYTE_S);
         /// Responses with a status of 500 or more that Shoal generated itself.
         errors: IntCounter = counter("shoal_edge_errors_total");
         /// Responses with a status of 500 or more, from Shoal or from an origin. Health checks are
@@ -138,7 +141,7 @@ impl EdgeMetrics {
         took: Duration,
     ) -> BodyByteCounters {
         self.requests.get(tier).inc();
-        self.first_byte_seconds.get(tier).observe(took.as_secs_f64());
+        self.first_byte_seconds.get(tier).observe(took);
         let class = StatusClass::from(status);
         // Health checks have no site.
         if class == StatusClass::ServerError && site.is_some() {
@@ -157,10 +160,10 @@ impl EdgeMetrics {
                 {
                     counters.own_redirects.inc();
                 }
-                counters.response_bytes.get(tier).clone()
+                counters.response_bytes.get(tier).share_stripe()
             })
         });
-        BodyByteCounters { all: self.response_bytes.get(tier).clone(), site: site_bytes }
+        BodyByteCounters { all: self.response_bytes.get(tier).share_stripe(), site: site_bytes }
     }
 
     /// Calls `count` with the counters of a site, if it has any.
@@ -182,16 +185,16 @@ impl EdgeMetrics {
 /// Counts the bytes of one response body.
 #[derive(Clone, Debug)]
 pub struct BodyByteCounters {
-    all: IntCounter,
-    site: Option<IntCounter>,
+    all: Arc<Stripe>,
+    site: Option<Arc<Stripe>>,
 }
 
 impl BodyByteCounters {
     /// Counts further body bytes.
     pub fn add(&self, bytes: u64) {
-        self.all.inc_by(bytes);
+        self.all.add(bytes);
         if let Some(of_site) = &self.site {
-            of_site.inc_by(bytes);
+            of_site.add(bytes);
         }
     }
 }

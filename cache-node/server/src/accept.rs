@@ -240,9 +240,11 @@ impl ConnectionServer {
             Ok((opened, false)) => Some(opened),
             Err(error) => return tracing::debug!(%error, "a client sent no request"),
         };
+        // The fast path checks these for every request, and each check locks its token.
+        let (stop, abort) = (self.stop.child_token(), self.abort.child_token());
         while let Some(parked) = next {
             let plain = PlainClient::new(parked, config);
-            let Some(left) = plain.serve(&self.edge, &self.stop, &self.abort).await else { return };
+            let Some(left) = plain.serve(&self.edge, &stop, &abort).await else { return };
             next = self.serve_http1(ClientStream::new(left, config, mark)).await;
         }
     }

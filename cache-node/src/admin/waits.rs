@@ -1,7 +1,6 @@
 //! PURE. How long clients waited for the first byte: a histogram whose counts can be added over
 //! members, and subtracted over time.
 
-use prometheus::Histogram;
 use prometheus::core::Metric;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -27,7 +26,7 @@ pub struct Percentiles {
 
 impl Waits {
     /// The current counts of a histogram in seconds.
-    pub fn from_histogram(histogram: &Histogram) -> Self {
+    pub fn from_histogram(histogram: &impl Metric) -> Self {
         let metric = histogram.metric();
         let snapshot = metric.get_histogram();
         let mut below_ms = Vec::new();
@@ -111,7 +110,7 @@ mod tests {
     #[test]
     fn cumulative_histogram_becomes_counts_per_bucket() {
         let options = prometheus::HistogramOpts::new("a", "b").buckets(vec![0.0005, 0.001, 0.01]);
-        let histogram = Histogram::with_opts(options).unwrap();
+        let histogram = prometheus::Histogram::with_opts(options).unwrap();
         for seconds in [0.0001, 0.0002, 0.002, 7.0] {
             histogram.observe(seconds);
         }

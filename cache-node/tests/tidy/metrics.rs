@@ -18,7 +18,7 @@ const READERS: [&str; 2] =
 
 /// The registration methods of `Metrics`, each with its Prometheus type and whether label names
 /// follow the help text.
-const METHODS: [(&str, &str, bool); 8] = [
+const METHODS: [(&str, &str, bool); 10] = [
     ("counter", "counter", false),
     ("counters", "counter", true),
     ("counters_of", "counter", true),
@@ -27,6 +27,8 @@ const METHODS: [(&str, &str, bool); 8] = [
     ("histogram", "histogram", false),
     ("histograms", "histogram", true),
     ("seconds", "gauge", false),
+    ("striped_counters", "counter", true),
+    ("striped_histograms", "histogram", true),
 ];
 
 /// One metric as it is registered.

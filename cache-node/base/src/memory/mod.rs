@@ -29,12 +29,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use parking_lot::RwLock;
-
 pub use self::handover::Handover;
 pub use self::pace::TransferPace;
 pub use self::rules::MemoryLevel;
 pub use self::sizes::PIECE_BYTES_MIN;
+use crate::read_mostly::ReadMostly;
 
 /// Longest wait of a request or a fetch for its share.
 const ADMISSION_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -72,7 +71,7 @@ struct BudgetCounters {
     /// All chunks in memory. Those beyond `cached_bytes` count as [`MemoryUse::Spare`].
     chunk_bytes: AtomicU64,
     cached_bytes: AtomicU64,
-    sites: RwLock<HashMap<String, Arc<SiteMemory>>>,
+    sites: ReadMostly<HashMap<String, Arc<SiteMemory>>>,
     /// The queue of [`MemoryBudget::admit_continuation`].
     continuations: tokio::sync::Mutex<()>,
 }
@@ -214,14 +213,15 @@ impl MemoryBudget {
     }
 
     fn find_site(&self, name: &str) -> Arc<SiteMemory> {
-        if let Some(site) = self.0.sites.read().get(name) {
-            return Arc::clone(site);
+        if let Some(site) = self.0.sites.read(|sites| sites.get(name).cloned()) {
+            return site;
         }
-        let mut sites = self.0.sites.write();
-        if sites.len() >= shoal_proto::limits::SITES_MAX {
-            sites.retain(|_, site| Arc::strong_count(site) > 1);
-        }
-        Arc::clone(sites.entry(name.to_owned()).or_default())
+        self.0.sites.write(|sites| {
+            if sites.len() >= shoal_proto::limits::SITES_MAX {
+                sites.retain(|_, site| Arc::strong_count(site) > 1);
+            }
+            Arc::clone(sites.entry(name.to_owned()).or_default())
+        })
     }
 
     fn create_share(

@@ -3,6 +3,8 @@
 use prometheus::core::{MetricVec, MetricVecBuilder};
 use prometheus::{IntCounter, IntCounterVec};
 
+use super::StripedCounter;
+
 named! {
     /// The source of a response's bytes, in the order of the read path.
     #[derive(PartialOrd, Ord)]
@@ -25,7 +27,7 @@ named! {
 
 /// One metric per [`ResponseSource`].
 #[derive(Clone, Debug)]
-pub struct PerSource<T = IntCounter>([T; ResponseSource::ALL.len()]);
+pub struct PerSource<T = StripedCounter>([T; ResponseSource::ALL.len()]);
 
 impl<T> PerSource<T> {
     /// Calls `create` with each source's name.

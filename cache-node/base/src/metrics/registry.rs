@@ -1,11 +1,16 @@
 //! The metrics registry, with one method per kind of metric. Names of labels are separated by
 //! spaces.
 
-use prometheus::core::Collector;
+use std::marker::PhantomData;
+
+use prometheus::core::{Collector, MetricVec};
+use prometheus::proto::MetricType;
 use prometheus::{
-    Encoder, Gauge, Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge,
-    IntGaugeVec, Opts, Registry, TextEncoder,
+    Encoder, Gauge, Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, IntGaugeVec,
+    Opts, Registry, TextEncoder,
 };
+
+use super::striped::{StripedBuilder, StripedHistogram, StripedVec};
 
 type Result<T> = std::result::Result<T, prometheus::Error>;
 
@@ -98,16 +103,43 @@ impl Metrics {
         self.register(Histogram::with_opts(options))
     }
 
+    pub(super) fn striped_counters(
+        &self,
+        name: &str,
+        help: &str,
+        labels: &str,
+    ) -> Result<StripedVec> {
+        let options = describe_labelled(name, help, labels);
+        self.register(MetricVec::create(MetricType::COUNTER, StripedBuilder(PhantomData), options))
+    }
+
+    pub(super) fn striped_histograms(
+        &self,
+        name: &str,
+        help: &str,
+        labels: &str,
+        buckets: &[f64],
+    ) -> Result<StripedVec<StripedHistogram>> {
+        let options = describe_labelled(name, help, labels).buckets(buckets.to_vec());
+        let builder = StripedBuilder(PhantomData);
+        self.register(MetricVec::create(MetricType::HISTOGRAM, builder, options))
+    }
+
+    #[cfg(test)]
     pub(super) fn histograms(
         &self,
         name: &str,
         help: &str,
         labels: &str,
         buckets: &[f64],
-    ) -> Result<HistogramVec> {
+    ) -> Result<prometheus::HistogramVec> {
         let options = HistogramOpts::new(name, help).buckets(buckets.to_vec());
-        self.register(HistogramVec::new(options, &split(labels)))
+        self.register(prometheus::HistogramVec::new(options, &split(labels)))
     }
+}
+
+fn describe_labelled(name: &str, help: &str, labels: &str) -> HistogramOpts {
+    HistogramOpts::new(name, help).variable_labels(labels.split(' ').map(str::to_owned).collect())
 }
 
 fn split(labels: &str) -> Vec<&str> {

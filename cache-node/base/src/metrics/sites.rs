@@ -8,13 +8,14 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use parking_lot::{Mutex, RwLock};
+use parking_lot::Mutex;
 use prometheus::{IntCounter, IntCounterVec, IntGaugeVec};
 
 use super::{
     CauseCounter, ClientLimit, FrequentNames, Metrics, PerSource, ResponseSource, StaleReason,
-    StatusClass,
+    StatusClass, StripedCounter, StripedVec,
 };
+use crate::read_mostly::ReadMostly;
 
 /// The site, code, level, cause and remedy of a finding.
 pub type FindingLabels = [String; 5];
@@ -27,7 +28,7 @@ pub struct SiteCounters {
     /// Body bytes sent to clients, by source.
     pub response_bytes: PerSource,
     /// Responses to clients, indexed by [`StatusClass`].
-    pub responses: [IntCounter; StatusClass::ALL.len()],
+    pub responses: [StripedCounter; StatusClass::ALL.len()],
     /// Stale responses to clients, indexed by [`StaleReason`].
     pub stale_responses: [IntCounter; StaleReason::ALL.len()],
     /// Responses from the site's origins, indexed by [`StatusClass`].
@@ -99,11 +100,11 @@ metrics! {
     /// The counters of all sites.
     pub struct SiteMetrics {
         /// Requests answered, by site and by the source of the response.
-        requests: IntCounterVec = counters("shoal_site_requests_total", "site tier");
+        requests: StripedVec = striped_counters("shoal_site_requests_total", "site tier");
         /// Body bytes sent to clients, by site and by source.
-        response_bytes: IntCounterVec = counters("shoal_site_response_bytes_total", "site tier");
+        response_bytes: StripedVec = striped_counters("shoal_site_response_bytes_total", "site tier");
         /// Responses to clients, by site and status class.
-        responses: IntCounterVec = counters("shoal_site_responses_total", "site class");
+        responses: StripedVec = striped_counters("shoal_site_responses_total", "site class");
         /// Stale responses to clients, by site and reason.
         stale: IntCounterVec = counters("shoal_site_stale_responses_total", "site reason");
         /// Responses from the site's origins, by status class.
@@ -133,7 +134,7 @@ metrics! {
         /// Responses that were not cached, by site and reason. A series appears with its first response.
         uncached: IntCounterVec = counters("shoal_uncached_responses_total", "site reason");
     } and {
-        known: Arc<RwLock<HashMap<String, Arc<SiteCounters>>>>,
+        known: Arc<ReadMostly<HashMap<String, Arc<SiteCounters>>>>,
         exported_findings: Arc<Mutex<HashSet<FindingLabels>>>,
     }
 }
@@ -142,18 +143,19 @@ impl SiteMetrics {
     /// Sets the known sites: adds series for new ones and removes those of all others.
     pub fn set_sites<'a>(&self, names: impl IntoIterator<Item = &'a str>) {
         let names: HashSet<_> = names.into_iter().collect();
-        let mut known = self.known.write();
-        known.retain(|name, counters| {
-            let stays = names.contains(name.as_str());
-            if !stays {
-                self.remove_series(name);
-                counters.uncached.remove_series();
+        self.known.write(|known| {
+            known.retain(|name, counters| {
+                let stays = names.contains(name.as_str());
+                if !stays {
+                    self.remove_series(name);
+                    counters.uncached.remove_series();
+                }
+                stays
+            });
+            for name in names {
+                known.entry(name.to_owned()).or_insert_with(|| Arc::new(self.add_series(name)));
             }
-            stays
         });
-        for name in names {
-            known.entry(name.to_owned()).or_insert_with(|| Arc::new(self.add_series(name)));
-        }
     }
 
     /// Exports these findings, and removes the series of all others.
@@ -170,32 +172,30 @@ impl SiteMetrics {
 
     /// The counters of a known site.
     pub fn get(&self, site: &str) -> Option<Arc<SiteCounters>> {
-        self.known.read().get(site).map(Arc::clone)
+        self.known.read(|known| known.get(site).map(Arc::clone))
     }
 
     /// The names and counters of all known sites, in no order.
     pub fn list(&self) -> Vec<(String, Arc<SiteCounters>)> {
-        let known = self.known.read();
-        known.iter().map(|(name, counters)| (name.clone(), Arc::clone(counters))).collect()
+        self.known.read(|known| known.clone().into_iter().collect())
     }
 
     /// Calls `count` with the counters of a known site. Unlike [`SiteMetrics::get`] it changes no
     /// reference count, which saves every hit two atomic operations.
     pub(super) fn with<T>(&self, site: &str, count: impl FnOnce(&SiteCounters) -> T) -> Option<T> {
-        self.known.read().get(site).map(|counters| count(counters))
+        self.known.read(|known| known.get(site).map(|counters| count(counters)))
     }
 
     fn add_series(&self, site: &str) -> SiteCounters {
         let by_tier =
-            |all: &IntCounterVec| PerSource::new(|tier| all.with_label_values(&[site, tier]));
-        let by_class = |all: &IntCounterVec| {
-            StatusClass::ALL.map(|class| all.with_label_values(&[site, class.name()]))
-        };
+            |all: &StripedVec| PerSource::new(|tier| all.with_label_values(&[site, tier]));
+        let classes = StatusClass::ALL.map(|class| [site, class.name()]);
         SiteCounters {
-            responses: by_class(&self.responses),
+            responses: classes.map(|labels| self.responses.with_label_values(&labels)),
             stale_responses: StaleReason::ALL
                 .map(|reason| self.stale.with_label_values(&[site, reason.name()])),
-            origin_responses: by_class(&self.origin_responses),
+            origin_responses: classes
+                .map(|labels| self.origin_responses.with_label_values(&labels)),
             requests: by_tier(&self.requests),
             response_bytes: by_tier(&self.response_bytes),
             origin_requests: self.origin_requests.with_label_values(&[site]),
