@@ -167,7 +167,8 @@ impl CacheNode {
             transfer.clone(),
         )
         .with_upload_limit(running.config.cluster.upload_limit);
-        let lanes = Lanes::new(channels.security(), groups.flights.clone());
+        let lanes =
+            Lanes::new(channels.security(), groups.flights.clone(), store.memory_budget().clone());
         let peers = Peers::new(channels, sealer, transfer.clone())
             .in_zone(config.node.zone.clone())
             .with_lanes(lanes);

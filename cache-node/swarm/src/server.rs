@@ -20,6 +20,7 @@ use tonic::{Request, Response, Status};
 use super::copy_request::{CopyRequest, read_priority};
 use super::follow::{self, FollowTarget, FollowerNeeds};
 use super::lane::LaneService;
+use super::limits::UPLOADS;
 use super::loans::LentObjects;
 use super::members::{Follower, Swarms};
 use super::promised::CopyRoom;
@@ -30,10 +31,6 @@ use super::slots::{GaugeGuard, PendingSlots, SlotHoldingService, UploadSlots};
 use super::source::ChunkSource;
 use super::upload_limit::UploadLimit;
 use super::{availability, survey};
-
-/// Most concurrent streams to peers; further requests are refused, so that the caller tries another
-/// holder.
-const UPLOADS_MAX: usize = 256;
 
 /// Another node's request to fetch an object, and a channel for the result: the received bytes, or
 /// why it failed.
@@ -143,8 +140,8 @@ impl PeerService {
         copies: CopyQueues,
         metrics: TransferMetrics,
     ) -> Self {
-        let uploads = Arc::new(Semaphore::new(UPLOADS_MAX));
-        let slots = UploadSlots::with_gauge(metrics.waiting.clone());
+        let uploads = Arc::new(Semaphore::new(UPLOADS.most));
+        let slots = UploadSlots::for_node(store.memory_budget().clone(), metrics.waiting.clone());
         let swarms = Arc::default();
         Self {
             me,
@@ -185,8 +182,11 @@ impl PeerService {
     pub(super) async fn open(&self, request: &v1::GetChunksRequest) -> Result<ChunkUpload, Status> {
         let source = self.source(&request.key, &request.object_id, request.growth).await?;
         let chunks = wanted_chunks(&request.ranges, source.chunk_count())?.into_iter();
-        let permit = self.uploads.clone().try_acquire_owned().map_err(|_| {
-            RpcError::new(ErrorKind::Retry, format!("{UPLOADS_MAX} uploads are under way"))
+        let uploads_max = UPLOADS.current(self.store.memory_budget());
+        let permit = self.uploads.clone().try_acquire_owned().ok();
+        let is_allowed = UPLOADS.most - self.uploads.available_permits() <= uploads_max;
+        let permit = permit.filter(|_| is_allowed).ok_or_else(|| {
+            RpcError::new(ErrorKind::Retry, format!("{uploads_max} uploads are under way"))
         })?;
         Ok(ChunkUpload {
             source,

@@ -5,10 +5,12 @@
 //! A slot is held from before a chunk is read until its last byte is passed to the operating
 //! system, or for [`HELD_MS_MAX`]. A lane that is far faster than those in the slots needs none: the
 //! slots are then held by slow receivers, and not because this node's link is full.
+//!
+//! A large machine has *extra* slots, which it uses only while chunks leave within [`QUICK_HOLD`]. Cores
+//! or the disk are then the bottleneck, and further chunks cannot delay the others much.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -18,13 +20,16 @@ use http_body_util::BodyExt;
 use parking_lot::Mutex;
 use prometheus::IntGauge;
 use shoal_base::clock;
+use shoal_base::memory::MemoryBudget;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tonic::body::Body;
 use tonic::server::NamedService;
 use tower_service::Service;
 
-/// Number of chunks that are sent at the same time.
-const SLOTS: usize = 8;
+use crate::limits::UPLOAD_SLOTS;
+
+/// Eight chunks of 256 KiB take this long at about 3 Gbit/s.
+const QUICK_HOLD: Duration = Duration::from_millis(5);
 /// Time after which a chunk that is still being sent frees its slot, in milliseconds.
 const HELD_MS_MAX: u64 = 1_000;
 
@@ -43,12 +48,44 @@ impl SendTime {
     }
 }
 
+/// The slots in use.
+#[derive(Default)]
+struct TakenSlots {
+    /// When each was taken, by its number.
+    since: BTreeMap<u64, Instant>,
+    next: u64,
+    /// Those without a permit.
+    extras: BTreeSet<u64>,
+    hold_time: SendTime,
+}
+
+impl TakenSlots {
+    fn add(&mut self) -> u64 {
+        self.next += 1;
+        self.since.insert(self.next, clock::monotonic());
+        self.next
+    }
+
+    fn mean_age(&self) -> Duration {
+        let now = clock::monotonic();
+        let total: Duration = self.since.values().map(|since| now.duration_since(*since)).sum();
+        total.checked_div(self.since.len() as u32).unwrap_or_default()
+    }
+}
+
+/// PURE. Whether chunks leave so quickly that an extra slot may be used.
+fn is_quick(hold_time: SendTime, mean_age: Duration) -> bool {
+    hold_time.0.is_some_and(|held| held.max(mean_age) < QUICK_HOLD)
+}
+
 /// The upload slots of a node.
 pub(super) struct UploadSlots {
+    /// Has `count` permits.
     free: Semaphore,
-    /// When each slot in use was taken, by its number.
-    taken: Mutex<BTreeMap<u64, Instant>>,
-    next: AtomicU64,
+    count: usize,
+    taken: Mutex<TakenSlots>,
+    /// The most slots, including extra ones.
+    count_max: Box<dyn Fn() -> usize + Send + Sync>,
     held_max: Duration,
     /// Shows the number of waiting chunks.
     waiting: IntGauge,
@@ -84,22 +121,26 @@ impl Drop for UploadSlot {
 
 impl UploadSlots {
     /// Creates a node's slots; `waiting` shows the number of waiting chunks.
-    pub(super) fn with_gauge(waiting: IntGauge) -> Arc<Self> {
-        Self::new(SLOTS, Duration::from_millis(HELD_MS_MAX), waiting)
+    pub(super) fn for_node(budget: MemoryBudget, waiting: IntGauge) -> Arc<Self> {
+        let slots = Self::new(UPLOAD_SLOTS.least, Duration::from_millis(HELD_MS_MAX), waiting);
+        Arc::new(Self { count_max: Box::new(move || UPLOAD_SLOTS.current(&budget)), ..slots })
     }
 
-    fn new(count: usize, held_max: Duration, waiting: IntGauge) -> Arc<Self> {
+    fn new(count: usize, held_max: Duration, waiting: IntGauge) -> Self {
         let free = Semaphore::new(count);
-        let next = AtomicU64::new(0);
-        Arc::new(Self { free, taken: Mutex::default(), next, held_max, waiting })
+        let count_max = Box::new(move || count);
+        Self { free, count, taken: Mutex::default(), count_max, held_max, waiting }
     }
 
-    /// Waits for a slot in first-come, first-served order.
+    /// Waits for a slot in first-come, first-served order, unless there is an extra one.
     pub(super) async fn take(self: &Arc<Self>) -> UploadSlot {
+        if let Some(number) = self.take_extra(is_quick) {
+            return UploadSlot { slots: self.clone(), number };
+        }
         let _waiting = GaugeGuard::new(&self.waiting);
         let mut free = std::pin::pin!(self.free.acquire());
         loop {
-            let oldest = self.taken.lock().first_key_value().map(|(slot, since)| (*slot, *since));
+            let oldest = self.taken.lock().since.first_key_value().map(|(slot, at)| (*slot, *at));
             let held = oldest.map_or(Duration::ZERO, |(_, since)| clock::since(since));
             tokio::select! {
                 biased;
@@ -109,9 +150,23 @@ impl UploadSlots {
                 }
             }
         }
-        let number = self.next.fetch_add(1, Ordering::Relaxed);
-        self.taken.lock().insert(number, clock::monotonic());
+        let number = self.taken.lock().add();
         UploadSlot { slots: self.clone(), number }
+    }
+
+    fn take_extra(&self, is_quick: fn(SendTime, Duration) -> bool) -> Option<u64> {
+        if self.free.available_permits() > 0 {
+            return None;
+        }
+        let mut taken = self.taken.lock();
+        if self.count + taken.extras.len() >= (self.count_max)()
+            || !is_quick(taken.hold_time, taken.mean_age())
+        {
+            return None;
+        }
+        let number = taken.add();
+        taken.extras.insert(number);
+        Some(number)
     }
 
     /// Like [`UploadSlots::take`]; `None` if a lane with this time per chunk may send without a slot.
@@ -130,14 +185,16 @@ impl UploadSlots {
     }
 
     fn mean_age(&self) -> Duration {
-        let taken = self.taken.lock();
-        let total: Duration = taken.values().map(|since| clock::since(*since)).sum();
-        total.checked_div(taken.len() as u32).unwrap_or_default()
+        self.taken.lock().mean_age()
     }
 
     /// Frees a slot, unless that was done before.
     fn release(&self, slot: u64) {
-        if self.taken.lock().remove(&slot).is_some() {
+        let mut taken = self.taken.lock();
+        let Some(since) = taken.since.remove(&slot) else { return };
+        taken.hold_time.record(clock::since(since));
+        if !taken.extras.remove(&slot) {
+            drop(taken);
             self.free.add_permits(1);
         }
     }
@@ -222,7 +279,7 @@ mod tests {
     #[tokio::test]
     async fn slots_are_granted_in_request_order() {
         let waiting = IntGauge::new("waiting", "waiting").unwrap();
-        let slots = UploadSlots::new(2, Duration::from_secs(3600), waiting.clone());
+        let slots = Arc::new(UploadSlots::new(2, Duration::from_secs(3600), waiting.clone()));
         let one = slots.take().await;
         let _two = slots.take().await;
         let first = slots.take();
@@ -250,7 +307,8 @@ mod tests {
     #[tokio::test]
     async fn only_a_far_faster_lane_overtakes_those_in_the_slots() {
         let hour = Duration::from_secs(3600);
-        let slots = UploadSlots::new(1, hour, IntGauge::new("waiting", "waiting").unwrap());
+        let slots =
+            Arc::new(UploadSlots::new(1, hour, IntGauge::new("waiting", "waiting").unwrap()));
         let _slow = slots.take().await;
         let fast = slots.take_for(SendTime(Some(Duration::from_millis(1))));
         assert!(tokio::time::timeout(Duration::from_secs(60), fast).await.unwrap().is_none());
@@ -262,12 +320,33 @@ mod tests {
     #[tokio::test]
     async fn slow_receiver_does_not_block_others() {
         let waiting = IntGauge::new("waiting", "waiting").unwrap();
-        let slots = UploadSlots::new(1, Duration::from_millis(20), waiting);
+        let slots = Arc::new(UploadSlots::new(1, Duration::from_millis(20), waiting));
         let slow = slots.take().await;
         let next = slots.take().await;
         drop(slow);
         assert!(slots.free.available_permits() == 0, "an expired slot is not released twice");
         drop(next);
         assert_eq!(slots.free.available_permits(), 1);
+    }
+
+    #[tokio::test]
+    async fn extra_slots_are_bounded_and_only_for_quick_chunks() {
+        let waiting = IntGauge::new("waiting", "waiting").unwrap();
+        let slots = UploadSlots::new(1, Duration::from_secs(3600), waiting);
+        let slots = Arc::new(UploadSlots { count_max: Box::new(|| 3), ..slots });
+        let first = slots.take().await;
+        assert!(slots.take().now_or_never().is_none(), "nothing is known about the link yet");
+        let extras = [(); 3].map(|()| slots.take_extra(|_, _| true));
+        assert_eq!(extras.map(|it| it.is_some()), [true, true, false]);
+        extras.into_iter().flatten().for_each(|number| slots.release(number));
+        drop(first);
+        assert_eq!(slots.free.available_permits(), 1, "extra slots add no permits");
+
+        let [quick, slow] = [QUICK_HOLD / 2, QUICK_HOLD];
+        for (held, age, expected) in
+            [(quick, quick, true), (slow, quick, false), (quick, slow, false)]
+        {
+            assert_eq!(is_quick(SendTime(Some(held)), age), expected);
+        }
     }
 }

@@ -117,7 +117,7 @@ pub(super) async fn node_by(transport: TestTransport, id: u64) -> TestPeer {
     let (grpc, lanes) = PeerService::servers(service.clone());
     let me = transport.listen(grpc, Arc::new(lanes), id, &tasks).await;
     let security = transport.security(id);
-    let lanes = Lanes::new(&security, tasks.clone());
+    let lanes = Lanes::new(&security, tasks.clone(), Default::default());
     let peers = Peers::new(Channels::new(security), sealer, metrics.clone()).with_lanes(lanes);
     TestPeer { store, writer, fills, peers, metrics, me, tasks, service, _dir: dir }
 }

@@ -109,6 +109,11 @@ impl MemoryBudget {
         self.0.capacity_bytes.store(bytes.min(UNLIMITED_BYTES), Ordering::Relaxed);
     }
 
+    /// The size of the budget.
+    pub fn capacity_bytes(&self) -> u64 {
+        self.0.capacity_bytes.load(Ordering::Relaxed)
+    }
+
     /// Records that the memory cache has grown or shrunk. Its chunks are not part of the budget.
     pub fn change_cached_bytes(&self, bytes: i64) {
         self.0.cached_bytes.fetch_add(bytes.cast_unsigned(), Ordering::Relaxed);
@@ -132,7 +137,7 @@ impl MemoryBudget {
     /// How full the budget is now.
     pub fn level(&self) -> MemoryLevel {
         MemoryLevel {
-            capacity_bytes: self.0.capacity_bytes.load(Ordering::Relaxed),
+            capacity_bytes: self.capacity_bytes(),
             held_bytes: MemoryUse::ALL.into_iter().map(|purpose| self.held_bytes(purpose)).sum(),
             spare_bytes: self.held_bytes(MemoryUse::Spare),
         }

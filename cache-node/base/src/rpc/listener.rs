@@ -32,8 +32,8 @@ const UNSENT_BYTES_MAX: u32 = 128 * 1024;
 const HANDSHAKE_MS: u64 = 5_000;
 /// Most concurrent handshakes; further connections wait in the system's queue.
 const HANDSHAKES_MAX: usize = 256;
-/// Most concurrent lanes; further ones are closed, and their clients call other members.
-const LANES_MAX: u32 = 1_024;
+/// Most concurrent lanes on any machine; further ones are closed. Their services have lower limits.
+const LANES_MAX: u32 = 16_384;
 /// Pause after a failed accept, in milliseconds.
 const PAUSE_MS: u64 = 50;
 /// Time for tasks to end after they were stopped, in milliseconds.

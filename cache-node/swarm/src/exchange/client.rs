@@ -20,6 +20,7 @@ use tokio::sync::watch;
 
 use super::server::LANE_IDLE_MAX;
 use super::{MESSAGE_BYTES_MAX, SmallObject, read_message, write_message};
+use crate::limits::{OBJECT_LANES, OBJECT_LANES_PER_MEMBER, ObjectLaneCounts};
 use crate::skew::Skew;
 use crate::{MessageMemory, Peers};
 
@@ -33,20 +34,33 @@ const FAILURE_PAUSE: Duration = Duration::from_secs(3);
 const EARLIER_RELEASE_PAUSE: Duration = Duration::from_secs(30);
 /// Most chunks of a manifest that fits into a message.
 const RENEWED_CHUNKS_MAX: u32 = 16_384;
-/// Most lanes to one node.
-const LANES_PER_NODE_MAX: usize = 16;
-/// Maximum number of outgoing lanes in total. This also bounds the incoming lanes, to half of what a
-/// listener accepts.
-const LANES_MAX: usize = 512;
+/// How long no further lane is opened to a node that has closed a new one.
+const REFUSED_LANE_PAUSE: Duration = Duration::from_secs(3);
+
+/// A lane, which is counted while it is opened and until it is dropped.
+struct ObjectLane {
+    end: Box<LaneEnd>,
+    _counted: LaneCount,
+}
+
+/// Clones of [`NodeLanes::open`] and [`ExchangeClient::open`].
+type LaneCount = [Arc<()>; 2];
+
+/// What a call gets for its lane.
+enum LaneGrant {
+    Idle(ObjectLane),
+    New(LaneCount),
+}
 
 /// The lanes to one node.
 #[derive(Default)]
 struct NodeLanes {
     /// Idle lanes, the most recently used last.
-    idle: Vec<(Instant, Box<LaneEnd>)>,
-    /// Each call that uses a lane holds a clone.
-    in_use: Arc<()>,
+    idle: Vec<(Instant, ObjectLane)>,
+    /// Each lane holds a clone.
+    open: Arc<()>,
     paused_until: Option<Instant>,
+    no_new_lanes_until: Option<Instant>,
 }
 
 /// Reads small objects from other nodes, and stores them there.
@@ -56,6 +70,8 @@ pub struct ExchangeClient {
     connector: Option<LaneConnector>,
     view: watch::Receiver<ClusterView>,
     nodes: Mutex<HashMap<NodeId, NodeLanes>>,
+    /// Each lane holds a clone.
+    open: Arc<()>,
     budget: MemoryBudget,
 }
 
@@ -69,7 +85,7 @@ impl ExchangeClient {
     ) -> Self {
         let connector =
             LaneConnector::new(peers.channels.security()).map(|it| it.with_protocol(OBJECT_LANE));
-        Self { peers, me, connector, view, nodes: Mutex::default(), budget }
+        Self { peers, me, connector, view, nodes: Mutex::default(), open: Arc::default(), budget }
     }
 
     /// Whether calls to a node are tried now.
@@ -175,9 +191,8 @@ impl ExchangeClient {
             let now = clock::monotonic();
             self.nodes.lock().retain(|_, lanes| {
                 lanes.idle.retain(|(since, _)| now < *since + LANE_IDLE_MAX / 3);
-                !lanes.idle.is_empty()
-                    || Arc::strong_count(&lanes.in_use) > 1
-                    || lanes.paused_until > Some(now)
+                Arc::strong_count(&lanes.open) > 1
+                    || lanes.paused_until.max(lanes.no_new_lanes_until) > Some(now)
             });
         }
     }
@@ -227,31 +242,59 @@ impl ExchangeClient {
         if is_traced {
             return Ok(None);
         }
-        let lanes_max = LANES_PER_NODE_MAX.min(LANES_MAX / self.view.borrow().members.len().max(1));
-        let (idle, _in_use) = {
-            let mut nodes = self.nodes.lock();
-            let lanes = nodes.entry(node.id).or_default();
-            if Arc::strong_count(&lanes.in_use) > lanes_max {
-                return Ok(None);
+        let (mut lane, is_new) = match self.take_lane(node) {
+            None => return Ok(None),
+            Some(LaneGrant::Idle(lane)) => (lane, false),
+            Some(LaneGrant::New(counted)) => {
+                let end = Box::pin(connector.connect(&node.cluster_address, &node.name)).await?;
+                let end = Box::new(end.ok_or_else(earlier_release)?);
+                (ObjectLane { end, _counted: counted }, true)
             }
-            (lanes.idle.pop(), Arc::clone(&lanes.in_use))
-        };
-        let mut lane = match idle {
-            Some((_, lane)) => lane,
-            None => Box::new(
-                Box::pin(connector.connect(&node.cluster_address, &node.name))
-                    .await?
-                    .ok_or_else(earlier_release)?,
-            ),
         };
         let exchange = async {
-            write_message(&mut lane, request).await?;
-            read_message(&mut lane).await
+            write_message(&mut lane.end, request).await?;
+            read_message(&mut lane.end).await
         };
         // The node may have restarted since the lane was used, and every call may be repeated.
-        let Ok(reply) = exchange.await else { return Ok(None) };
-        self.nodes.lock().entry(node.id).or_default().idle.push((clock::monotonic(), lane));
-        Ok(Some(reply))
+        let reply = exchange.await.ok();
+        let now = clock::monotonic();
+        let mut nodes = self.nodes.lock();
+        let lanes = nodes.entry(node.id).or_default();
+        if reply.is_some() {
+            lanes.idle.push((now, lane));
+        } else if is_new {
+            lanes.no_new_lanes_until = Some(now + REFUSED_LANE_PAUSE);
+        }
+        Ok(reply)
+    }
+
+    /// `None` if all lanes to the node are busy, and no further one may be opened.
+    fn take_lane(&self, node: &Member) -> Option<LaneGrant> {
+        let idle = self.nodes.lock().get_mut(&node.id).and_then(|lanes| lanes.idle.pop());
+        if let Some((_, lane)) = idle {
+            return Some(LaneGrant::Idle(lane));
+        }
+        let view = self.view.borrow();
+        let members = view.members.len();
+        let has_same_version = view.member(self.me).is_some_and(|me| me.version == node.version);
+        drop(view);
+        // Release 0.4 accepts 1,024 lanes of both kinds, so all its callers together take at most half.
+        let to_member_max = if has_same_version {
+            OBJECT_LANES_PER_MEMBER.current(&self.budget)
+        } else {
+            OBJECT_LANES_PER_MEMBER.least.min(OBJECT_LANES.least / members.max(1))
+        };
+        let mut nodes = self.nodes.lock();
+        let lanes = nodes.entry(node.id).or_default();
+        let counts = ObjectLaneCounts {
+            to_member: Arc::strong_count(&lanes.open) - 1,
+            to_member_max,
+            total: Arc::strong_count(&self.open) - 1,
+            total_max: OBJECT_LANES.current(&self.budget),
+            members,
+        };
+        (counts.allows_another() && lanes.no_new_lanes_until <= Some(clock::monotonic()))
+            .then(|| LaneGrant::New([Arc::clone(&lanes.open), Arc::clone(&self.open)]))
     }
 
     async fn call_by_grpc(

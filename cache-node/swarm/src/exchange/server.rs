@@ -20,14 +20,13 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
 use super::{MESSAGE_BYTES_MAX, SmallObject, read_message, write_message};
+use crate::limits::{EXCHANGE_CALLS, INCOMING_CHUNK_LANES, INCOMING_OBJECT_LANES};
 use crate::skew::Skew;
 use crate::slots::{PendingSlots, SlotHoldingService};
 use crate::{LaneService, MessageMemory, Peers};
 
 /// A lane is closed after this long without a complete call.
 pub(super) const LANE_IDLE_MAX: Duration = Duration::from_secs(45);
-/// Most calls that are answered at the same time; others wait.
-const CALLS_MAX: usize = 64;
 
 /// The part of a node that knows which objects are current.
 pub trait ObjectOwner: Send + Sync + 'static {
@@ -57,6 +56,8 @@ pub struct ExchangeService {
     peers: Peers,
     view: watch::Receiver<ClusterView>,
     calls: Arc<Semaphore>,
+    /// Each incoming lane holds a clone of one of these.
+    open_lanes: Arc<[Arc<()>; 2]>,
 }
 
 impl ExchangeService {
@@ -67,12 +68,14 @@ impl ExchangeService {
         peers: Peers,
         view: watch::Receiver<ClusterView>,
     ) -> Self {
+        let calls_max = EXCHANGE_CALLS.current(owner.message_budget());
         Self {
             owner: Arc::new(owner),
             chunks: chunks.into(),
             peers,
             view,
-            calls: Semaphore::new(CALLS_MAX).into(),
+            calls: Semaphore::new(calls_max).into(),
+            open_lanes: Arc::default(),
         }
     }
 
@@ -164,10 +167,20 @@ impl ServesLanes for ExchangeService {
     }
 
     fn serve(&self, lane: Lane, stop: CancellationToken) -> BoxFuture<'static, ()> {
-        if lane.stream.get_ref().1.alpn_protocol() != Some(OBJECT_LANE) {
-            return self.chunks.serve(lane, stop);
+        let is_for_objects = lane.stream.get_ref().1.alpn_protocol() == Some(OBJECT_LANE);
+        let limit = if is_for_objects { INCOMING_OBJECT_LANES } else { INCOMING_CHUNK_LANES };
+        let open = &self.open_lanes[usize::from(is_for_objects)];
+        if Arc::strong_count(open) > limit.current(self.owner.message_budget()) {
+            // The lane is closed, and its caller uses gRPC or another holder.
+            return std::future::ready(()).boxed();
         }
-        stop.run_until_cancelled_owned(self.clone().serve_lane(lane)).map(drop).boxed()
+        let counted = Arc::clone(open);
+        let served = if is_for_objects {
+            stop.run_until_cancelled_owned(self.clone().serve_lane(lane)).map(drop).boxed()
+        } else {
+            self.chunks.serve(lane, stop)
+        };
+        served.map(move |()| drop(counted)).boxed()
     }
 }
 

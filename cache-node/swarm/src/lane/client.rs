@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use prost::Message;
 use shoal_base::clock;
 use shoal_base::membership::Member;
+use shoal_base::memory::MemoryBudget;
 use shoal_base::rpc::{LaneConnector, LaneEnd, ReceiveWatermark};
 use shoal_base::tasks::Tasks;
 use shoal_base::tls::Security;
@@ -31,11 +32,10 @@ use tokio::sync::mpsc;
 
 use super::frame::{BadFrame, FrameKind, HEADER_BYTES, Header, LaneRefusal};
 use super::{IDLE, lane_span, send};
+use crate::limits::CHUNK_LANES_PER_MEMBER;
 
 /// How long a member without lanes is called by gRPC only, in seconds.
 const GRPC_ONLY_S: u64 = 60;
-/// Most lanes to one member.
-pub(super) const LANES_PER_MEMBER_MAX: usize = 4;
 /// A lane is busy while it expects this many chunks.
 const BUSY_CHUNKS: u32 = 4;
 /// Most open requests per lane.
@@ -55,6 +55,7 @@ type Frame = (Header, Bytes);
 pub struct Lanes {
     calling: LaneConnector,
     tasks: Tasks,
+    budget: MemoryBudget,
     by_member: Arc<Mutex<HashMap<(String, String), LaneSlot>>>,
 }
 
@@ -94,8 +95,13 @@ struct PendingRequest {
 impl Lanes {
     /// Creates an empty set of lanes, whose tasks belong to `tasks`; `None` for plain text, which
     /// has no lanes.
-    pub fn new(security: &Security, tasks: Tasks) -> Option<Self> {
-        Some(Self { calling: LaneConnector::new(security)?, tasks, by_member: Arc::default() })
+    pub fn new(security: &Security, tasks: Tasks, budget: MemoryBudget) -> Option<Self> {
+        Some(Self {
+            calling: LaneConnector::new(security)?,
+            tasks,
+            budget,
+            by_member: Arc::default(),
+        })
     }
 
     /// Requests chunks; `None` if the member must be called by gRPC.
@@ -146,7 +152,7 @@ impl Lanes {
         let best = free
             .or_else(|| state.open.iter().min_by_key(|lane| lane.count_expected_chunks()))
             .cloned();
-        if free.is_some() || state.open.len() >= LANES_PER_MEMBER_MAX {
+        if free.is_some() || state.open.len() >= CHUNK_LANES_PER_MEMBER.current(&self.budget) {
             return Ok(best);
         }
         let end = match self.calling.connect(&peer.cluster_address, &peer.name).await {

@@ -21,7 +21,7 @@
 //! |---|---|
 //! | `frame` | PURE: format and limits of frames |
 //! | `server` | the called side |
-//! | `client` | the calling side, with up to four lanes per member |
+//! | `client` | the calling side, with several lanes per member |
 
 mod client;
 pub(super) mod frame;

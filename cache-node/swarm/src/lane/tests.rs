@@ -17,9 +17,9 @@ use shoal_proto::{ErrorKind, Manifest, RpcError};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_util::sync::CancellationToken;
 
-use super::client::LANES_PER_MEMBER_MAX;
 use super::frame::{FrameKind, HEADER_BYTES, Header};
 use crate::client::ChunkTarget;
+use crate::limits::CHUNK_LANES_PER_MEMBER;
 use crate::tests::transports::{PeerTestCa, TestTransport};
 use crate::tests::{KEY, LENGTH, TestPeer, body, member, node_by};
 use crate::{Lanes, Peers};
@@ -117,7 +117,7 @@ async fn members_without_lanes_or_tls_are_called_by_grpc() {
         let got = take(&taker.peers, &older, wanted(&manifest), &[2]).await.unwrap();
         assert_eq!(got, [(2, chunk(&body, 2))]);
     }
-    assert!(Lanes::new(&Security::Insecure, Tasks::new()).is_none());
+    assert!(Lanes::new(&Security::Insecure, Tasks::new(), Default::default()).is_none());
     let plain = node_by(TestTransport::Grpc, 4).await;
     let manifest = plain.hold(&body).await;
     let caller = node_by(TestTransport::Grpc, 5).await;
@@ -187,7 +187,7 @@ async fn a_request_takes_another_lane_while_the_first_ones_are_busy() {
     let all: Vec<u32> = (0..manifest.chunk_count()).collect();
     // Each of these requests blocks its lane, since its chunks are not taken.
     let mut unread = Vec::new();
-    for _ in 1..LANES_PER_MEMBER_MAX {
+    for _ in 1..CHUNK_LANES_PER_MEMBER.least {
         unread.push(taker.peers.chunks(&holder.me, wanted(&manifest), &all).await.unwrap());
     }
     let got = take(&taker.peers, &holder.me, wanted(&manifest), &[5]).await.unwrap();

@@ -189,7 +189,9 @@ async fn download(
     let peers = Peers::new(Channels::new(security.clone()), Sealer::new(&SECRET), transfer);
     let peers = match args.way {
         ChunkTransport::Grpc => peers,
-        ChunkTransport::Lane => peers.with_lanes(Lanes::new(&security, Tasks::new())),
+        ChunkTransport::Lane => {
+            peers.with_lanes(Lanes::new(&security, Tasks::new(), Default::default()))
+        }
     };
     let cluster_address = peer.to_owned();
     let holder = Member { cluster_address, ..Member::node(NodeId(1), UPLOADER.to_owned()) };
