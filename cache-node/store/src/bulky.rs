@@ -4,6 +4,9 @@
 //! An object is bulky above 1/32 of the budget. It moves to its owner only if that node has filled no
 //! such objects recently. A reader stores it at its third read in a row. Without these rules, the
 //! benchmark with image layers fetches 25 to 33 % more bytes from the origin.
+//!
+//! A full store also leaves out the first read of any other large object that it does not own. Unless
+//! it is read again soon, such a copy would be the next one to be evicted.
 
 use shoal_proto::ObjectKey;
 use shoal_proto::limits::SMALL_OBJECT_BYTES_MAX;
@@ -11,8 +14,9 @@ use shoal_proto::limits::SMALL_OBJECT_BYTES_MAX;
 use super::table::COLD_AFTER_DIVISOR;
 use super::{Store, lock};
 
-/// Reads after which a bulky object is popular enough to be stored.
-const UNSTORED_READS_MAX: u8 = 2;
+/// Reads after which a bulky object is popular enough to be stored, and any other large one.
+const UNSTORED_BULKY_READS_MAX: u8 = 2;
+const UNSTORED_READS_MAX: u8 = 1;
 /// Most keys whose reads are counted.
 const COUNTED_KEYS_MAX: usize = 4_096;
 /// Number of copies that a node declines after it has filled a bulky object. It then takes copies
@@ -31,8 +35,15 @@ impl Store {
     }
 
     /// Counts a read of another node's object, and returns whether it should stay off this disk.
-    pub fn should_read_unstored(&self, key: ObjectKey, length: u64) -> bool {
-        if !self.is_bulky(length) || !self.shared.memory_level().has_spare() {
+    pub fn should_read_unstored(&self, key: ObjectKey, length: u64, is_owner: bool) -> bool {
+        let reads_max = if self.is_bulky(length) {
+            UNSTORED_BULKY_READS_MAX
+        } else if length > SMALL_OBJECT_BYTES_MAX && !is_owner && !self.has_spare_room(length) {
+            UNSTORED_READS_MAX
+        } else {
+            return false;
+        };
+        if !self.shared.memory_level().has_spare() {
             return false;
         }
         let written_bytes = self.written_bytes();
@@ -49,7 +60,7 @@ impl Store {
         }
         let reads = history.reads.entry(key).or_default();
         *reads = reads.saturating_add(1);
-        *reads <= UNSTORED_READS_MAX
+        *reads <= reads_max
     }
 
     /// Makes the next read of another node's object store it, even if it is bulky.
@@ -61,7 +72,7 @@ impl Store {
         history.kept.insert(key);
     }
 
-    /// Whether this node has read the key's object while it was bulky.
+    /// Whether this node has read the key's object without storing it.
     pub fn has_read_bulky(&self, key: &ObjectKey) -> bool {
         lock(&self.shared.bulky).reads.contains_key(key)
     }

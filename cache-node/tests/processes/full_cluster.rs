@@ -129,6 +129,53 @@ fn large_objects_that_fit_once_stay() {
 }
 
 #[test]
+fn a_full_node_stores_a_large_object_of_a_peer_only_at_its_second_read() {
+    // Too large to be borrowed, and too small to be bulky.
+    const BYTES: usize = 1_100_000;
+    let _turn = wide_turn();
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
+    let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, 2);
+    let cluster = setup.flags(&["--store-budget", "36MiB"]).start();
+    count_misses(&cluster, &origin, &[1], (36, BYTES));
+    let metric = |name| cluster.metric("node-1", name);
+    let read = |node, path: &str| {
+        let reply = cluster.edge(node).get(path).unwrap();
+        until("all fills have ended", Duration::from_secs(30), || {
+            (cluster.metric("super-0", "shoal_index_leases") == 0.0).then_some(())
+        });
+        reply
+    };
+    let count_work = || {
+        let received_bytes = metric("shoal_peer_bytes_total{direction=\"in\"}");
+        [
+            metric("shoal_store_objects_stored_total"),
+            metric("shoal_store_evictions_total"),
+            received_bytes,
+        ]
+    };
+    // An owner stores its objects, so this looks for one that node-0 owns.
+    let is_stored_late = |number: usize| {
+        let path = format!("/o/{BYTES}/{number}");
+        let [stored, evicted, received] = count_work();
+        let filled = read(0, &path);
+        let requests = origin.requests();
+        assert!(read(1, &path).body == filled.body);
+        if count_work() != [stored, evicted, received + BYTES as f64] {
+            return false;
+        }
+        assert!(read(1, &path).body == filled.body);
+        until("the second read is stored", Duration::from_secs(30), || {
+            (count_work()[0] > stored).then_some(())
+        });
+        assert!(read(1, &path).body == filled.body);
+        assert_eq!(origin.requests(), requests);
+        count_work()[2] == received + 2.0 * BYTES as f64
+    };
+    assert!((100..130).any(is_stored_late), "node-1 has stored every object at its first read");
+}
+
+#[test]
 fn a_purge_covers_objects_that_nodes_have_only_in_memory() {
     let cluster = share_cluster(3);
     let origin = VersionedOrigin::start();

@@ -209,7 +209,7 @@ impl<'a> PeerPull<'a> {
         }
     }
 
-    /// Requests the loan of an object that is too bulky to store.
+    /// Requests the loan of an object that should stay off this disk.
     async fn request_loan(
         &self,
         manifest: &Arc<Manifest>,
@@ -222,9 +222,10 @@ impl<'a> PeerPull<'a> {
             && !self.state.is_hidden();
         // An older version on this disk must be replaced.
         let store = &self.job.engine.store;
+        let is_owner = || self.job.engine.search.find_other_owner(&self.job.key()).is_none();
         if !is_plain_download
             || store.locate(&self.job.key()).is_some()
-            || !store.should_read_unstored(self.job.key(), manifest.length())
+            || !store.should_read_unstored(self.job.key(), manifest.length(), is_owner())
         {
             return None;
         }
