@@ -1,9 +1,10 @@
-//! Safe wrappers for two Linux calls that no library offers safely. This is the only crate with
+//! Safe wrappers for three Linux calls that no library offers safely. This is the only crate with
 //! `unsafe` code.
 //!
 //! `vmsplice` sends large hits without a copy; no library knows how long their memory must stay
 //! unchanged. `SO_RCVLOWAT` wakes the receiver of a chunk every 256 KiB instead of for every
-//! packet, which on slow connections took nearly a third of a node's CPU time.
+//! packet, which on slow connections took nearly a third of a node's CPU time. `preadv2` reads from
+//! the page cache without waiting; libraries need its buffer to be zeroed first.
 
 use std::fmt;
 use std::io;
@@ -102,6 +103,26 @@ pub fn set_receive_mark(socket: impl AsFd, bytes: u32) -> io::Result<()> {
     if set == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
+/// Reads `length` bytes at `offset`; `None` unless all of them are in the page cache.
+pub fn read_cached(file: impl AsFd, offset: u64, length: usize) -> Option<Vec<u8>> {
+    let offset = libc::off_t::try_from(offset).ok()?;
+    let mut bytes = Vec::<u8>::with_capacity(length);
+    let target = libc::iovec { iov_base: bytes.as_mut_ptr().cast(), iov_len: length };
+    let file = file.as_fd().as_raw_fd();
+    // SAFETY: the kernel writes at most `length` bytes, for which the vector has capacity.
+    #[expect(unsafe_code, reason = "rustix accepts only initialised memory for this call")]
+    let count = unsafe { libc::preadv2(file, &raw const target, 1, offset, libc::RWF_NOWAIT) };
+    if usize::try_from(count) != Ok(length) {
+        return None;
+    }
+    // SAFETY: the kernel has written all `length` bytes.
+    #[expect(unsafe_code, reason = "the vector cannot know that")]
+    unsafe {
+        bytes.set_len(length);
+    }
+    Some(bytes)
+}
+
 #[cfg(test)]
 mod tests {
     use std::io::{Read, Write};
@@ -137,6 +158,13 @@ mod tests {
         assert!(received.iter().all(|byte| *byte == 7) && others.len() == 1);
         drop(read);
         assert!(others[0].lend(0..1, &write).is_err());
+    }
+
+    #[test]
+    fn a_short_read_returns_nothing() {
+        let path = std::env::current_exe().unwrap();
+        let file = std::fs::File::open(path).unwrap();
+        assert_eq!(read_cached(&file, file.metadata().unwrap().len() - 1, 2), None);
     }
 
     #[test]

@@ -67,7 +67,9 @@ impl Bodies {
 
     pub(super) fn path(&self, id: FileId) -> PathBuf {
         let name = id.to_string();
-        self.dir.join(&name[..2]).join(name)
+        let mut path = PathBuf::with_capacity(self.dir.as_os_str().len() + 2 * name.len());
+        path.extend([&self.dir, Path::new(&name[..2]), Path::new(&name)]);
+        path
     }
 
     /// Removes a file. A missing file is not an error.

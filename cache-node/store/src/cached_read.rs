@@ -14,18 +14,19 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rocksdb::{ReadOptions, ReadTier};
 use shoal_base::metrics::ResponseSource;
+use shoal_kernel::read_cached;
 use shoal_proto::limits::CHUNK_BYTES_MIN;
-use shoal_proto::{ChunkHash, Manifest, ObjectHead, ObjectKey};
+use shoal_proto::{Manifest, ObjectHead, ObjectKey};
 
-use super::Store;
 use super::catalog::{Catalog, decode_manifest};
 use super::catalog_row::{Slot, has_own_file};
 use super::database::MANIFESTS;
 use super::memory::CachedManifest;
 use super::object::{Hit, StoredObject};
-use super::page_cache::{read_cached, read_cached_file};
+use super::page_cache::read_cached_file;
 use super::shared::StoreState;
 use super::table::EntryVersion;
+use super::{FileId, Store};
 
 /// Longest body that is read on the caller's thread, in bytes; this takes about 0.1 ms.
 const CACHED_READ_BYTES_MAX: u64 = CHUNK_BYTES_MIN as u64;
@@ -39,54 +40,67 @@ impl Store {
         wanted: impl FnOnce(&ObjectHead) -> bool,
     ) -> Option<Hit> {
         let shared = &self.shared;
-        let found = shared
+        let (version, slot) = shared
             .table
             .lock_key(key)
             .entry()
-            .filter(|entry| {
-                entry.absent.is_none() && shared.allows_cached_read(entry.length, entry.slot)
-            })?
-            .open(&shared.disk, &shared.budget);
-        let described = shared.find_cached_manifest(key, found.version)?;
-        if !wanted(described.manifest.head()) {
+            .filter(|it| it.absent.is_none() && shared.allows_cached_read(it.length, it.slot))
+            .map(|entry| (entry.version(), entry.slot))?;
+        let described = shared.find_cached_manifest(key, version)?;
+        let manifest = &described.manifest;
+        if !wanted(manifest.head()) {
             return None;
         }
-        let hash = described.manifest.hash(0)?;
-        let object = StoredObject::from_lookup(Arc::clone(shared), Arc::clone(&described), found);
-        let (body, source) = object.read_cached_chunk(0, hash)?;
-        shared.table.lock_key(key).add_uses(1);
+        let (body, source) = match shared.disk.memory.chunk(version.file, 0) {
+            Some(body) => (body, ResponseSource::Memory),
+            None => (shared.read_small_body(version.file, slot, manifest)?, ResponseSource::Disk),
+        };
+        // The body was not opened. If it is still listed, its space was not reused during the read.
+        let locked = shared.table.lock_key(key);
+        locked.entry().filter(|entry| entry.file == version.file)?;
+        locked.add_uses(1);
+        if source == ResponseSource::Disk {
+            // Under the key's lock, so that a removal finds the chunk in memory.
+            shared.disk.memory.offer_chunk(version.file, 0, &body);
+        }
         Some(Hit { described, body, source })
     }
 }
 
 impl StoredObject {
     /// Returns a chunk from the memory cache, or a small body from the page cache.
-    pub(super) fn read_cached_chunk(
-        &self,
-        index: u32,
-        hash: ChunkHash,
-    ) -> Option<(Bytes, ResponseSource)> {
-        let disk = &self.shared.disk;
-        let file = self.body.id();
-        if let Some(chunk) = disk.memory.chunk(file, index) {
+    pub(super) fn read_cached_chunk(&self, index: u32) -> Option<(Bytes, ResponseSource)> {
+        let memory = &self.shared.disk.memory;
+        let (file, slot) = (self.body.id(), self.body.slot());
+        if let Some(chunk) = memory.chunk(file, index) {
             return Some((chunk, ResponseSource::Memory));
         }
-        let length = self.described.manifest.length();
-        if !self.shared.allows_cached_read(length, self.body.slot()) {
+        if !self.shared.allows_cached_read(self.manifest().length(), slot) {
             return None;
         }
-        let buffer = match self.body.slot().and_then(|slot| disk.pack.locate(slot)) {
-            Some((pack, offset)) => read_cached(pack, offset, length as usize),
-            None => read_cached_file(&disk.bodies.path(file), 0, length as usize),
-        };
-        let buffer = buffer.filter(|buffer| disk.checksums.verify(buffer, hash))?;
-        let chunk = disk.bodies.buffers.count(buffer);
-        disk.memory.offer_chunk(file, index, &chunk);
+        let chunk = self.shared.read_small_body(file, slot, self.manifest())?;
+        memory.offer_chunk(file, index, &chunk);
         Some((chunk, ResponseSource::Disk))
     }
 }
 
 impl StoreState {
+    /// Reads a body of one chunk from the page cache, and verifies it.
+    fn read_small_body(
+        &self,
+        file: FileId,
+        slot: Option<Slot>,
+        manifest: &Manifest,
+    ) -> Option<Bytes> {
+        let disk = &self.disk;
+        let length = manifest.length() as usize;
+        let body = match slot.and_then(|slot| disk.pack.locate(slot)) {
+            Some((pack, offset)) => read_cached(pack, offset, length),
+            None => read_cached_file(&disk.bodies.path(file), 0, length),
+        }?;
+        disk.checksums.verify(&body, manifest.hash(0)?).then(|| disk.bodies.buffers.count(body))
+    }
+
     /// Whether a body of this length, or in this slot, may be read on the caller's thread.
     pub(super) fn allows_cached_read(&self, length: u64, slot: Option<Slot>) -> bool {
         #[cfg(test)]

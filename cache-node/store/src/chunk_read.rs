@@ -28,7 +28,7 @@ impl StoredObject {
         if let Some(chunk) = self.borrowed.as_ref().and_then(|all| all.get(index as usize)) {
             return Ok((chunk.clone(), ResponseSource::Memory));
         }
-        if let Some(cached) = self.read_cached_chunk(index, hash) {
+        if let Some(cached) = self.read_cached_chunk(index) {
             return Ok(cached);
         }
         let object = self.clone();

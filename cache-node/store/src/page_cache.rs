@@ -1,11 +1,9 @@
 //! Reads files only if the kernel has them cached, so that the caller never waits for a disk.
 
-use std::io::IoSliceMut;
-use std::os::fd::AsFd;
 use std::path::Path;
 
 use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, openat2, statfs};
-use rustix::io::{ReadWriteFlags, preadv2};
+use shoal_kernel::read_cached;
 
 /// The `f_type` of ext4, XFS and Btrfs. Others, such as NFS, may wait even to open a cached file.
 const LOCAL_FILE_SYSTEMS: [u32; 3] = [0xef53, 0x5846_5342, 0x9123_683e];
@@ -22,10 +20,4 @@ pub(super) fn read_cached_file(path: &Path, offset: u64, length: usize) -> Optio
     let flags = OFlags::RDONLY | OFlags::CLOEXEC | OFlags::NOFOLLOW | OFlags::NOATIME;
     let file = openat2(CWD, path, flags, Mode::empty(), ResolveFlags::CACHED).ok()?;
     read_cached(file, offset, length)
-}
-
-pub(super) fn read_cached(file: impl AsFd, offset: u64, length: usize) -> Option<Vec<u8>> {
-    let mut buffer = vec![0; length];
-    let count = preadv2(file, &mut [IoSliceMut::new(&mut buffer)], offset, ReadWriteFlags::NOWAIT);
-    (count == Ok(length)).then_some(buffer)
 }

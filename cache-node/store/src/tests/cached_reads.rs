@@ -56,6 +56,21 @@ async fn object_is_read_from_disk_if_it_is_not_cached_or_only_in_part() {
 }
 
 #[tokio::test]
+async fn object_that_is_removed_during_a_hit_is_neither_served_nor_cached() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path(), 64 * MIB, MIB).await;
+    if !store.shared.disk.bodies.supports_cached_reads {
+        return skip::skip("the temporary directory is not on ext4, XFS or Btrfs");
+    }
+    let file = put(&store, 1, 20 * KIB).await.file_number();
+    store.shared.disk.memory.forget_chunks(file, 0..1);
+    // The freed slot of the pack still has the right bytes.
+    let remove = |_: &ObjectHead| store.shared.remove(&key(1), |_| true).unwrap();
+    assert!(store.hit_from_file(&key(1), remove).is_none());
+    assert_eq!((store.locate(&key(1)), store.usage().memory_bytes), (None, 0));
+}
+
+#[tokio::test]
 async fn small_file_is_a_hit_only_if_it_is_wanted_and_intact() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), 64 * MIB, 0).await;

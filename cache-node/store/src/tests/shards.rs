@@ -182,7 +182,7 @@ async fn hits_of_different_shards_have_no_lock_in_common() {
     };
     assert!(addresses(&one).is_disjoint(&addresses(&other)), "{one:?} and {other:?}");
     let count = |locks: Vec<TakenLock>| (locks.len(), locks.iter().filter(|it| it.1).count());
-    assert_eq!(one.map(count), [(8, 2), (2, 0), (3, 1)], "all locks, and the exclusive ones");
+    assert_eq!(one.map(count), [(7, 1), (2, 0), (3, 1)], "all locks, and the exclusive ones");
 }
 
 #[tokio::test]
