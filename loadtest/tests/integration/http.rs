@@ -241,7 +241,7 @@ async fn ctrl_c_stops_all_processes() {
 async fn too_many_cores_are_rejected() {
     let output = loadtest("http --cores 4096").await;
     assert_eq!(output.code, 64, "{output:?}");
-    let output = loadtest("http --cores 64 --objects 1KiB").await;
+    let output = loadtest("http --cores 1,255 --objects 1KiB").await;
     assert_eq!(output.code, 1, "{output:?}");
-    assert!(output.err.contains("--cores 64"), "{}", output.err);
+    assert!(output.err.contains("--cores 255"), "{}", output.err);
 }

@@ -10,7 +10,7 @@ use super::hot_object_path;
 use super::pace::PacedClient;
 use super::parse::{self, LoadToolSummary};
 use super::results::{FixedRateRun, HttpRun, Protocol};
-use super::servers::{HttpTestbed, ServerProcess, require_program};
+use super::servers::{HttpTestbed, ServerProcess, list_client_processors, require_program};
 
 /// Objects at least this large are requested for at least [`LARGE_DURATION_MIN`], because few
 /// requests complete.
@@ -68,14 +68,13 @@ impl HttpTestbed<'_> {
         object_bytes: u64,
         rate: f64,
     ) -> Result<FixedRateRun> {
-        let all = std::thread::available_parallelism().map_or(1, usize::from);
         let pace = PacedClient {
             address: server.addresses.http1,
             path: hot_object_path(object_bytes),
             connections: self.scenario.connections,
             rate: rate.max(1.0),
             duration: self.scenario.duration,
-            processors: self.scenario.server_cores..all,
+            processors: list_client_processors(self.scenario),
         };
         let latencies_us = tasks::run_blocking("pace", move || pace.run()).await?;
         let latencies_us =
@@ -115,11 +114,9 @@ impl HttpTestbed<'_> {
         Ok(seen)
     }
 
-    /// One client thread per CPU that the servers do not use, but at most one per connection.
+    /// One client thread per CPU of the clients, but at most one per connection.
     pub(super) fn threads(&self) -> usize {
-        let all = std::thread::available_parallelism().map_or(1, usize::from);
-        let client_cores = all.saturating_sub(self.scenario.server_cores);
-        client_cores.clamp(1, self.scenario.connections.into())
+        list_client_processors(self.scenario).len().clamp(1, self.scenario.connections.into())
     }
 
     /// Runs a load generator on the clients' CPUs, and returns its output.

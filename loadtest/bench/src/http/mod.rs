@@ -10,11 +10,13 @@
 //! | `workloads` | many objects, access logs, disk and misses, against nginx |
 //! | `offload` | a cluster with full disks, against sharded nginx |
 //! | `large_file` | one large file from the origin, from disk and from a peer, against nginx |
+//! | `cores` | the series of several numbers of processors |
 //! | `results` | the measured figures |
 //! | `targets` | the performance targets |
 
 mod clients;
 pub(crate) mod configs;
+pub mod cores;
 mod first_download;
 pub mod large_file;
 pub mod offload;
@@ -63,6 +65,22 @@ fn hot_object_path(object_bytes: u64) -> String {
 /// # Errors
 /// When setup fails, or a server fails.
 pub async fn bench(scenario: &HttpScenario, stop: &CancellationToken) -> Result<HttpResults> {
+    let mut series = Vec::new();
+    let mut results = HttpResults::default();
+    for &server_cores in &scenario.core_counts {
+        results = bench_once(&HttpScenario { server_cores, ..scenario.clone() }, stop).await?;
+        if scenario.core_counts.len() > 1 {
+            cores::extend_series(&mut series, server_cores, &results);
+        }
+        if results.interrupted {
+            break;
+        }
+    }
+    Ok(HttpResults { core_series: series, ..results })
+}
+
+/// Measures with `server_cores` processors.
+async fn bench_once(scenario: &HttpScenario, stop: &CancellationToken) -> Result<HttpResults> {
     let prefix = format!("shoal-http-{}-", std::process::id());
     let folder = tempfile::Builder::new().prefix(&prefix).tempdir()?;
     let mut results = HttpResults::default();
@@ -82,6 +100,7 @@ async fn measure(scenario: &HttpScenario, folder: &Path, results: &mut HttpResul
     if scenario.only == Some(HttpPart::LargeFile) {
         return large_file::measure(scenario, folder, &mut results.large_file_runs).await;
     }
+    scenario.core_counts.iter().try_for_each(|cores| servers::check_cores(*cores))?;
     let hashes = write_files(scenario, &folder.join("files"))?;
     write_certificate(folder)?;
     let lab = HttpTestbed::start(scenario, folder, PROBE_PATH).await?;

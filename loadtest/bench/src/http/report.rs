@@ -69,8 +69,13 @@ pub struct HttpScenario {
     /// Measure hot objects over TLS too, where the server supports it.
     #[arg(long)]
     pub tls: bool,
-    /// Processors of each server.
-    #[arg(long = "cores", value_name = "N", default_value_t = 1, value_parser = whole(1..=64_usize))]
+    /// Processors of each server. Several numbers repeat the hot objects and workloads for each. Clients
+    /// get the other processors, or share them if none is left.
+    #[arg(long = "cores", value_name = "N,N", value_delimiter = ',')]
+    #[arg(default_value = "1", value_parser = whole(1..=256_usize))]
+    pub core_counts: Vec<usize>,
+    /// The highest of these numbers.
+    #[arg(skip)]
     pub server_cores: usize,
     /// Sizes of the hot objects.
     #[arg(long = "objects", value_name = "SIZE,SIZE", value_delimiter = ',')]
@@ -175,6 +180,16 @@ impl Benchmark for HttpScenario {
     fn check(&mut self) -> Result<(), UsageError> {
         self.against.sort_unstable();
         self.against.dedup();
+        self.core_counts.sort_unstable();
+        self.core_counts.dedup();
+        self.server_cores = self.core_counts.last().copied().unwrap_or(1);
+        if self.core_counts.len() > 1
+            && matches!(self.only, Some(HttpPart::Offload | HttpPart::LargeFile))
+        {
+            return Err(UsageError::new(
+                "--only offload and large-file use all processors; remove --cores",
+            ));
+        }
         if self.only == Some(HttpPart::LargeFile) {
             return self.check_large_file();
         }
@@ -247,12 +262,13 @@ impl Benchmark for HttpScenario {
         }
         let setting = format!(
             "{} connections, {} per object, median of {} rounds; servers on {} of {} processors, clients \
-             on the others",
+             on {}",
             scenario.connections,
             show_duration(scenario.duration),
             scenario.rounds,
             scenario.server_cores,
             report.cores,
+            if scenario.server_cores < report.cores { "the others" } else { "the same" },
         );
         let mut sheet = report.base_sheet("A node's edge compared with other caches", setting);
         sheet.findings = summary_sentences(&found.ratios);
@@ -260,6 +276,7 @@ impl Benchmark for HttpScenario {
         let bars = workloads.chain(found.results.medians.iter().map(hot_object_bar)).collect();
         let title = "Requests per second of processor time; more is better";
         sheet.sections.insert(0, ReportSection::bars(title, bars));
+        sheet.sections.push(super::cores::build_section(&found.results.core_series));
         sheet.sections.extend(tables(found));
         sheet
     }
@@ -408,6 +425,7 @@ mod tests {
     fn invalid_values_are_rejected_with_their_flag() {
         assert_rejected::<HttpScenario>(&[
             ("--cores 0", "--cores"),
+            ("--only offload --cores 1,2", "--cores"),
             ("--connections 0", "--connections"),
             ("--rounds 21", "--rounds"),
             ("--idle 20001", "--idle"),

@@ -6,6 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use strum::Display;
 
+use super::cores::CoreStep;
 use super::large_file::{self, results::FileDownload};
 use super::offload::events::EventCost;
 use super::offload::results::{OffloadRatio, OffloadRun, compute_ratios};
@@ -160,6 +161,8 @@ pub struct HttpResults {
     pub workloads: Vec<WorkloadMedians>,
     /// Every round of the workloads, in order.
     pub workload_runs: Vec<WorkloadRun>,
+    /// With several `--cores`: the medians of each number. All other figures are those of the highest.
+    pub core_series: Vec<CoreStep>,
     /// With `--only offload`: every cluster's run, in order.
     pub offload: Vec<OffloadRun>,
     /// Shoal's runs in `offload` relative to nginx's.

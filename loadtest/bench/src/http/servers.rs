@@ -4,6 +4,7 @@
 //! one measured server is under load at a time; the others do only their background work.
 
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
@@ -94,13 +95,26 @@ pub(super) async fn fetch(
     Ok((first_byte_us, hasher.finalize()))
 }
 
+fn count_processors() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
+}
+
+pub(super) fn check_cores(cores: usize) -> Result<()> {
+    let all = count_processors();
+    ensure!(cores <= all, "--cores {cores} exceeds this machine's {all} processors; give fewer");
+    Ok(())
+}
+
+/// The CPUs that the servers leave to the clients, or all if they leave none.
+pub(super) fn list_client_processors(scenario: &HttpScenario) -> Range<usize> {
+    let all = count_processors();
+    if scenario.server_cores < all { scenario.server_cores..all } else { 0..all }
+}
+
 /// The CPU ranges of the servers and of the clients, in `taskset` syntax.
-fn processors(scenario: &HttpScenario) -> Result<(String, String)> {
-    let all = std::thread::available_parallelism().map_or(1, usize::from);
-    let cores = scenario.server_cores;
-    let few = "leaves none for the clients";
-    ensure!(all > cores, "this machine has {all} processors, so --cores {cores} {few}");
-    Ok((format!("0-{}", cores - 1), format!("{cores}-{}", all - 1)))
+fn processors(scenario: &HttpScenario) -> (String, String) {
+    let format = |range: Range<usize>| format!("{}-{}", range.start, range.end - 1);
+    (format(0..scenario.server_cores), format(list_client_processors(scenario)))
 }
 
 pub(crate) fn require_program(name: &'static str) -> Result<PathBuf> {
@@ -128,7 +142,7 @@ impl<'a> HttpTestbed<'a> {
         folder: &Path,
         path: &str,
     ) -> Result<Self> {
-        let processors = processors(scenario)?;
+        let processors = processors(scenario);
         let origin = free_address()?;
         let origin_folder = folder.join("origin");
         fs::create_dir_all(&origin_folder)?;
