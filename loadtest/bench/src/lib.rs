@@ -9,7 +9,7 @@
 //! | one benchmark each | `cluster`, `http`, `index`, `overload`, `policy`, `sizing`, `store`, `swarm`, `transfer`. `overload` starts nginx as `http` does |
 //! | from flags to a report | `runner`, `target` |
 //! | what is measured | `tier`, `etcd` |
-//! | base | `connection`, `disk`, `ports` |
+//! | base | `connection`, `disk`, `pod`, `ports` |
 pub mod cluster;
 mod connection;
 mod disk;
@@ -17,6 +17,7 @@ pub mod etcd;
 pub mod http;
 pub mod index;
 pub mod overload;
+mod pod;
 pub mod policy;
 mod ports;
 pub mod runner;

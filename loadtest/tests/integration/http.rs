@@ -97,7 +97,7 @@ async fn all_servers_are_measured_and_csv_columns_match_the_report_at_length() {
 
 /// Each workload causes the misses and log lines that its description promises.
 fn check_workloads(rows: &[serde_json::Value]) {
-    assert_eq!(rows.len(), 2 * 7, "Shoal and nginx: {rows:?}");
+    assert_eq!(rows.len(), 2 * 8, "Shoal and nginx: {rows:?}");
     for row in rows {
         let is_shoal = row["server"] == "shoal";
         let origin_pct = match row["workload"].as_str().unwrap() {

@@ -46,7 +46,7 @@ pub enum HttpPart {
 One node, configured as by `shoal up`, and the competitors run in front of the same nginx origin, on loopback.
 All servers get the same processors; the clients (wrk and h2load) get the remaining ones. Debian packages:
 nginx-light, varnish, wrk, nghttp2-client, util-linux; `ci/deps.sh http` installs them. Build with --release
-for meaningful figures. The mixed workload needs 10 GB in the temporary directory.
+for meaningful figures. The mixed and cold workloads need 10 GB in the temporary directory.
 
 --only offload compares whole clusters instead, once each and on all processors. It needs only nginx, and uses
 the flags marked Offload, --shrink, --shoal and --enforce.
@@ -60,7 +60,7 @@ pub struct HttpScenario {
     /// Run only this part [default: hot-objects and workloads].
     #[arg(long, value_name = "PART")]
     pub only: Option<HttpPart>,
-    /// Workloads to measure, with access logs and a browser's headers [default: all].
+    /// Workloads to measure, with access logs and a browser's headers [default: all that need no root].
     #[arg(long, value_name = "NAME,NAME", value_delimiter = ',')]
     pub workloads: Vec<Workload>,
     /// Divide the workloads' objects, requests and memory by this number, for a quick trial.
@@ -214,7 +214,7 @@ impl Benchmark for HttpScenario {
                 return Err(UsageError::new(conflict));
             }
             (Some(HttpPart::HotObjects), true) | (_, false) => {}
-            (_, true) => self.workloads = Workload::value_variants().to_vec(),
+            (_, true) => self.workloads = Workload::list_defaults(),
         }
         if self.only == Some(HttpPart::Workloads) && !self.against.contains(&Server::Nginx) {
             let conflict = "--only workloads compares with nginx alone; add nginx to --against";

@@ -281,10 +281,15 @@ pub(super) fn nginx(
     folder: &Path,
     config: &str,
 ) -> Result<ManagedProcess> {
+    let args = write_nginx_config(folder, config)?;
+    start_pinned(name, processors, &require_program("nginx")?, &args, folder)
+}
+
+/// Returns the arguments with which nginx reads this configuration.
+pub(super) fn write_nginx_config(folder: &Path, config: &str) -> Result<[String; 2]> {
     let file = folder.join("nginx.conf");
     fs::write(&file, config)?;
-    let args = ["-c", &file.display().to_string()].map(str::to_owned);
-    start_pinned(name, processors, &require_program("nginx")?, &args, folder)
+    Ok(["-c", &file.display().to_string()].map(str::to_owned))
 }
 
 /// Starts a program pinned to `processors`, with its log in `folder`.
@@ -295,10 +300,14 @@ pub(super) fn start_pinned(
     args: &[String],
     folder: &Path,
 ) -> Result<ManagedProcess> {
-    let taskset = require_program("taskset")?;
+    let args = build_taskset_args(processors, program, args);
+    let log = folder.join(format!("{name}.log"));
+    ManagedProcess::start(name, &require_program("taskset")?, &args, &log, false)
+}
+
+pub(super) fn build_taskset_args(processors: &str, program: &Path, args: &[String]) -> Vec<String> {
     let program = program.display().to_string();
     // h2load does not replace a connection that a node ends. Earlier releases would refuse a flag.
     let before = ["-c", processors, "env", "SHOAL_CONNECTION_AGE=0s", &program].map(str::to_owned);
-    let log = folder.join(format!("{name}.log"));
-    ManagedProcess::start(name, &taskset, &[&before[..], args].concat(), &log, false)
+    [&before[..], args].concat()
 }

@@ -7,13 +7,11 @@
 //! | `clients` | the clients, which count what they get |
 //! | `origin` | an origin that can hang or be slow, and counts its requests |
 //! | `servers` | starts the node or nginx |
-//! | `pod` | the limits on memory and CPU |
 //! | `results` | the measured figures |
 
 mod clients;
 mod loads;
 mod origin;
-mod pod;
 mod report;
 pub mod results;
 mod servers;

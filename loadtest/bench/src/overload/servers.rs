@@ -13,11 +13,11 @@ use tempfile::TempDir;
 
 use super::OverloadScenario;
 use super::clients::{BUSY_HOST, CALM_HOST};
-use super::pod::PodLimits;
 use crate::connection::BenchConnection;
 use crate::http::configs::{self, CacheOptions, ServerAddresses};
 use crate::http::results::Server;
 use crate::http::servers::{require_program, wait_for};
+use crate::pod::PodLimits;
 use crate::ports::free_address;
 
 const CACHE_BYTES: u64 = 16 << 30;

@@ -3,7 +3,7 @@
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use shoal_load::cluster::setup::{self, UpOptions};
@@ -15,7 +15,10 @@ use super::plan::WorkloadPlan;
 use crate::http::PROBE_PATH;
 use crate::http::configs::{self, CacheOptions, ServerAddresses};
 use crate::http::results::Server;
-use crate::http::servers::{HttpTestbed, nginx, start_pinned, wait_for};
+use crate::http::servers::{
+    HttpTestbed, build_taskset_args, require_program, start_pinned, wait_for, write_nginx_config,
+};
+use crate::pod::PodLimits;
 use crate::ports::free_address;
 
 /// Size of each cache, in bytes: no workload causes an eviction from disk.
@@ -26,6 +29,8 @@ pub(super) struct Deployment {
     pub(super) server: Server,
     pub(super) addresses: Vec<ServerAddresses>,
     processes: Vec<ManagedProcess>,
+    /// The memory limit of all processes together, which also counts their page cache.
+    pod: Option<PodLimits>,
     /// Declared last, so that the processes are killed before their files are deleted.
     folder: TempDir,
 }
@@ -45,7 +50,8 @@ impl Deployment {
         };
         let addresses = (0..plan.servers).map(listen).collect::<Result<_>>()?;
         let folder = tempfile::tempdir_in(&lab.folder)?;
-        let mut all = Self { server, addresses, processes: Vec::new(), folder };
+        let pod = plan.memory_limit_bytes.map(PodLimits::create).transpose()?;
+        let mut all = Self { server, addresses, processes: Vec::new(), pod, folder };
         all.processes = match server {
             Server::Shoal => all.start_nodes(lab, plan).await?,
             _ => all.start_nginx(lab)?,
@@ -77,6 +83,21 @@ impl Deployment {
         self.folder.path().join(format!("access-{number}.log"))
     }
 
+    fn start_process(
+        &self,
+        lab: &HttpTestbed<'_>,
+        name: &str,
+        program: &Path,
+        args: &[String],
+    ) -> Result<ManagedProcess> {
+        let (processors, folder) = (&lab.processors.0, self.folder.path());
+        let Some(pod) = &self.pod else {
+            return start_pinned(name, processors, program, args, folder);
+        };
+        let args = build_taskset_args(processors, program, args);
+        pod.start(&require_program("taskset")?, &args, &folder.join(format!("{name}.log")))
+    }
+
     async fn start_nodes(
         &self,
         lab: &HttpTestbed<'_>,
@@ -101,8 +122,7 @@ impl Deployment {
             if plan.logged {
                 args.push(format!("--access-log={}", self.access_log(number).display()));
             }
-            let processors = &lab.processors.0;
-            processes.push(start_pinned(&node.name, processors, &up.program, &args, &up.folder)?);
+            processes.push(self.start_process(lab, &node.name, &up.program, &args)?);
         }
         for (node, process) in cluster.nodes.iter().zip(&mut processes) {
             wait_for(process, node.admin.trim_start_matches("http://").parse()?, "/readyz").await?;
@@ -117,7 +137,8 @@ impl Deployment {
             let access_log = Some(self.access_log(number));
             let options = CacheOptions { access_log, ..lab.cache_options(CACHE_BYTES) };
             let config = configs::cache(&folder, addresses, &options);
-            nginx("nginx", &lab.processors.0, &folder, &config)
+            let args = write_nginx_config(&folder, &config)?;
+            self.start_process(lab, &format!("nginx-{number}"), &require_program("nginx")?, &args)
         };
         self.addresses.iter().enumerate().map(start).collect()
     }

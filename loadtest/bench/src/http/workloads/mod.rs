@@ -41,6 +41,8 @@ const SETTLE_TIME: Duration = Duration::from_millis(1_200);
 const LIST_DEADLINE: Duration = Duration::from_secs(900);
 /// Concurrent requests per server while objects are cached over HTTP/2.
 const WARM_UP_STREAMS: u16 = 8;
+/// New connections per 10 ms. All at once would overflow a listener's backlog.
+const CONNECTIONS_PER_PERIOD: usize = 5;
 /// Objects per workload whose bytes are compared with the origin's.
 const VERIFIED_OBJECTS: usize = 100;
 
@@ -83,10 +85,14 @@ pub(super) async fn measure(
     Ok(())
 }
 
+fn is_http1(plan: &WorkloadPlan) -> bool {
+    matches!(plan.protocol, Protocol::Http1 | Protocol::Http1Tls)
+}
+
 /// Caches each object at one server. With several servers, an unmeasured round then brings the
 /// popular objects to all of them.
 async fn warm_up(lab: &HttpTestbed<'_>, servers: &Deployment, plan: &WorkloadPlan) -> Result<()> {
-    let streams = if plan.protocol == Protocol::Http1 { 1 } else { WARM_UP_STREAMS };
+    let streams = if is_http1(plan) { 1 } else { WARM_UP_STREAMS };
     send(lab, servers, plan, &plan.warm_up_lists(), Pace::Once { streams }).await?;
     if plan.servers > 1 {
         send(lab, servers, plan, &plan.round_lists(0), Pace::Once { streams }).await?;
@@ -107,6 +113,7 @@ async fn measure_round(
             Pace::Repeat { connections: connections.unwrap_or(lab.scenario.connections) }
         }
         Traffic::Lists { streams, .. } => Pace::Once { streams },
+        Traffic::Connections { count } => Pace::Connect { count },
     };
     let lists = plan.round_lists(round);
     let logged_before = servers.logged_requests();
@@ -140,6 +147,8 @@ enum Pace {
     Once { streams: u16 },
     /// Repeatedly for `--duration`, on each connection.
     Repeat { connections: u16 },
+    /// Its first request, on each of `count` connections.
+    Connect { count: usize },
 }
 
 /// Starts one client per list, assigned to the servers in turn. Returns the number of completed
@@ -159,7 +168,7 @@ async fn send(
         let base = addresses.url(plan.protocol, "").context("a server has no TLS listener")?;
         let mut args =
             vec![format!("--base-uri={base}"), format!("--input-file={}", file.display())];
-        args.extend((plan.protocol == Protocol::Http1).then(|| "--h1".to_owned()));
+        args.extend(is_http1(plan).then(|| "--h1".to_owned()));
         args.extend(REQUEST_HEADERS.map(|header| format!("--header={header}")));
         args.extend(match pace {
             Pace::Once { streams } => vec![
@@ -170,6 +179,12 @@ async fn send(
                 format!("--threads={}", lab.threads().min(connections.into())),
                 format!("--clients={connections}"),
                 format!("--duration={}", lab.scenario.duration.as_secs().max(1)),
+            ],
+            Pace::Connect { count } => vec![
+                format!("--clients={count}"),
+                format!("--requests={count}"),
+                format!("--rate={}", count.min(CONNECTIONS_PER_PERIOD)),
+                "--rate-period=10ms".to_owned(),
             ],
         });
         clients.push(lab.run("h2load", args, LIST_DEADLINE + lab.scenario.duration));

@@ -13,6 +13,9 @@ use crate::http::results::Protocol;
 const MEMORY_BYTES: u64 = 192 << 20;
 /// The smallest valid `store.memory`, in bytes.
 const MEMORY_BYTES_MIN: u64 = 1 << 20;
+/// The memory limit of the workloads `cold-*`, in bytes, and how many times their content exceeds it.
+const COLD_LIMIT_BYTES: u64 = 512 << 20;
+const COLD_CONTENT_TIMES: u64 = 5;
 /// Different bodies per size. With only one, a store that compresses would have less to do.
 pub(super) const BODIES_PER_SIZE: usize = 61;
 /// Sizes of a web site's objects in bytes, each with its percentage: a median of 4 KiB, and a mean
@@ -44,6 +47,16 @@ pub enum Workload {
     /// Three servers, TLS and HTTP/2: 100,000 objects of mixed sizes and Zipf popularity, ten times
     /// a node's memory cache, and 5 % new objects.
     Mixed,
+    /// One request for 1 KiB per TLS connection, each with a full handshake.
+    Handshakes,
+    /// Random objects of 20 kB, five times a memory limit of 512 MiB in all, over HTTP/1.1. Needs root.
+    ColdSmall,
+    /// The same with TLS.
+    ColdSmallTls,
+    /// Like cold-small, with objects of 2 MB.
+    ColdLarge,
+    /// The same with TLS.
+    ColdLargeTls,
 }
 
 /// The servers, objects and clients of a workload.
@@ -56,6 +69,10 @@ pub(super) struct WorkloadPlan {
     pub(super) logged: bool,
     /// Shoal's `store.memory`, per node.
     pub(super) memory_bytes: u64,
+    /// The servers' memory limit, which includes the page cache.
+    pub(super) memory_limit_bytes: Option<u64>,
+    /// The exponent of the popularity in [`Traffic::Lists`].
+    pub(super) zipf_exponent: f64,
     /// Objects that are cached before the first round.
     pub(super) objects: usize,
     /// Sizes in bytes, each with its percentage of the objects.
@@ -82,9 +99,20 @@ pub(super) enum Traffic {
         /// The percentage of requests for objects that no server has.
         new_pct: usize,
     },
+    /// Each connection requests the first object once.
+    Connections {
+        /// Connections per round.
+        count: usize,
+    },
 }
 
 impl Workload {
+    /// The workloads that run unless some are selected: all that need no root.
+    pub(in crate::http) fn list_defaults() -> Vec<Self> {
+        let all = Self::value_variants().iter().copied();
+        all.filter(|workload| workload.plan(1).memory_limit_bytes.is_none()).collect()
+    }
+
     /// The plan, with all numbers of objects and requests divided by `shrink`.
     pub(super) fn plan(self, shrink: usize) -> WorkloadPlan {
         let count = |full: usize| full.div_ceil(shrink);
@@ -93,6 +121,8 @@ impl Workload {
             protocol: Protocol::Http1,
             logged: true,
             memory_bytes: (MEMORY_BYTES / shrink as u64).max(MEMORY_BYTES_MIN),
+            memory_limit_bytes: None,
+            zipf_exponent: ZIPF_EXPONENT,
             objects: count(2_000),
             sizes: &[(1 << 10, 100)],
             traffic: Traffic::Cycle { connections: None },
@@ -126,6 +156,38 @@ impl Workload {
                 let memory_bytes = (plan.cached_bytes() / 10).max(MEMORY_BYTES_MIN);
                 WorkloadPlan { memory_bytes, ..plan }
             }
+            Self::Handshakes => {
+                let traffic = Traffic::Connections { count: count(3_000) };
+                WorkloadPlan { protocol: Protocol::Http1Tls, objects: 1, traffic, ..small }
+            }
+            Self::ColdSmall | Self::ColdSmallTls => {
+                self.plan_cold(&[(20_000, 100)], lists(8, 1, 4_000, 0), small, shrink)
+            }
+            Self::ColdLarge | Self::ColdLargeTls => {
+                self.plan_cold(&[(2_000_000, 100)], lists(8, 1, 160, 0), small, shrink)
+            }
+        }
+    }
+
+    /// The limit does not shrink, since a node needs most of it.
+    fn plan_cold(
+        self,
+        sizes: &'static [(u64, usize); 1],
+        traffic: Traffic,
+        small: WorkloadPlan,
+        shrink: usize,
+    ) -> WorkloadPlan {
+        let has_tls = matches!(self, Self::ColdSmallTls | Self::ColdLargeTls);
+        let objects = (COLD_CONTENT_TIMES * COLD_LIMIT_BYTES / sizes[0].0) as usize;
+        WorkloadPlan {
+            protocol: if has_tls { Protocol::Http1Tls } else { Protocol::Http1 },
+            memory_bytes: (COLD_LIMIT_BYTES / 8 / shrink as u64).max(MEMORY_BYTES_MIN),
+            memory_limit_bytes: Some(COLD_LIMIT_BYTES),
+            zipf_exponent: 0.0,
+            objects: objects.div_ceil(shrink),
+            sizes,
+            traffic,
+            ..small
         }
     }
 }
@@ -166,7 +228,7 @@ impl WorkloadPlan {
             return self.warm_up_lists();
         };
         let clients = connections * usize::from(self.servers);
-        let zipf = Zipf::new(self.objects, ZIPF_EXPONENT);
+        let zipf = Zipf::new(self.objects, self.zipf_exponent);
         let mut rng = Xoshiro256::new(1, round.into());
         let first_new = self.objects + usize::from(round) * clients * requests;
         let mut new_objects = first_new..;
@@ -201,6 +263,15 @@ mod tests {
         assert_eq!(new.len(), new.iter().collect::<BTreeSet<_>>().len());
         let new_pct = 100.0 * new.len() as f64 / requests.len() as f64;
         assert!((4.3..5.7).contains(&new_pct), "{new_pct}");
+    }
+
+    #[test]
+    fn cold_objects_are_five_times_the_limit_and_equally_popular() {
+        let plan = Workload::ColdLarge.plan(1);
+        assert_eq!((plan.cached_bytes() + 2_000_000) / plan.memory_limit_bytes.unwrap(), 5);
+        // Of 1,280 uniform requests for 1,342 objects, about 825 differ.
+        let distinct = plan.round_lists(1).concat().into_iter().collect::<BTreeSet<_>>().len();
+        assert!((780..870).contains(&distinct), "{distinct}");
     }
 
     #[test]

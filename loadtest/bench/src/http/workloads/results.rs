@@ -9,13 +9,17 @@ use crate::runner::medians;
 use crate::target::{Better, Target};
 
 /// For each workload with a target: its description, and the limit and aim of its ratio.
-const TARGETS: [(Workload, &str, f64, f64); 6] = [
+const TARGETS: [(Workload, &str, f64, f64); 10] = [
     (Workload::Small, "small, requests per core relative to nginx", 1.5, 2.0),
     (Workload::SmallUnlogged, "small-unlogged, the same", 1.8, 2.0),
     (Workload::SmallTls, "small-tls, the same", 1.2, 1.5),
     (Workload::MediumTls, "medium-tls, the same", 1.2, 1.5),
-    (Workload::Disk, "disk, the same", 0.5, 1.0),
-    (Workload::Misses, "misses, the same", 0.5, 1.0),
+    (Workload::Disk, "disk, the same", 0.7, 1.0),
+    (Workload::Misses, "misses, the same", 0.6, 1.0),
+    (Workload::ColdSmall, "cold-small, the same", 0.6, 1.0),
+    (Workload::ColdLarge, "cold-large, the same", 0.6, 1.0),
+    (Workload::ColdSmallTls, "cold-small-tls, the same", 1.0, 1.2),
+    (Workload::ColdLargeTls, "cold-large-tls, the same", 1.0, 1.2),
 ];
 
 /// One round of a workload against the servers of one kind.
@@ -111,6 +115,6 @@ mod tests {
         assert_eq!(ratios, [Some(1.75), None, None, Some(0.25), None]);
         let verdicts: Vec<_> = evaluate(&rows).iter().map(|target| target.verdict).collect();
         assert_eq!(verdicts[0], Verdict::Met);
-        assert_eq!(verdicts[4..], [Verdict::Unmeasured, Verdict::Missed]);
+        assert_eq!(verdicts[4..6], [Verdict::Unmeasured, Verdict::Missed]);
     }
 }

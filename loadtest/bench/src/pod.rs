@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -15,14 +16,16 @@ const REMOVAL_TRIES: u32 = 100;
 const REMOVAL_PAUSE: Duration = Duration::from_millis(50);
 
 /// The folders of the two controllers. In version 2 they are the same.
-pub(super) struct PodLimits {
+pub(crate) struct PodLimits {
     memory: PathBuf,
     cpu: PathBuf,
 }
 
 impl PodLimits {
-    pub(super) fn create(memory_bytes: u64) -> Result<Self> {
-        let name = format!("shoal-overload-{}", std::process::id());
+    pub(crate) fn create(memory_bytes: u64) -> Result<Self> {
+        static CREATED: AtomicU32 = AtomicU32::new(0);
+        let number = CREATED.fetch_add(1, Ordering::Relaxed);
+        let name = format!("shoal-bench-{}-{number}", std::process::id());
         let root = Path::new(ROOT);
         let pod = if root.join("cgroup.controllers").exists() {
             write(&root.join("cgroup.subtree_control"), "+cpu +memory")?;
@@ -43,7 +46,7 @@ impl PodLimits {
     }
 
     /// Starts a program in the cgroup, so that it sees the memory limit from its start.
-    pub(super) fn start(
+    pub(crate) fn start(
         &self,
         program: &Path,
         args: &[String],
@@ -56,16 +59,16 @@ impl PodLimits {
         ManagedProcess::start("the server", Path::new("/bin/sh"), &args, log, false)
     }
 
-    pub(super) fn limit_cores(&self, cores: f64) -> Result<()> {
+    pub(crate) fn limit_cores(&self, cores: f64) -> Result<()> {
         let quota_us = (cores * PERIOD_US) as u64;
         write(&self.cpu.join(self.choose("cpu.cfs_quota_us", "cpu.max")), &quota_us.to_string())
     }
 
-    pub(super) fn read_anonymous_bytes(&self) -> u64 {
+    pub(crate) fn read_anonymous_bytes(&self) -> u64 {
         self.read_counter("memory.stat", self.choose("rss", "anon"))
     }
 
-    pub(super) fn count_kills(&self) -> u64 {
+    pub(crate) fn count_kills(&self) -> u64 {
         self.read_counter(self.choose("memory.oom_control", "memory.events"), "oom_kill")
     }
 
