@@ -346,8 +346,8 @@ fn write_head(out: &mut Vec<u8>, head: &SerializedHead, id: Option<&HeaderValue>
     out.clear();
     out.extend_from_slice(&head.text);
     if let Some(id) = id {
-        for part in [REQUEST_ID.as_str().as_bytes(), b": ", id.as_bytes(), b"\r\n"] {
-            out.extend_from_slice(part);
+        for piece in [REQUEST_ID.as_str().as_bytes(), b": ", id.as_bytes(), b"\r\n"] {
+            out.extend_from_slice(piece);
         }
     }
     out.extend_from_slice(b"\r\n");

@@ -87,8 +87,8 @@ impl Bodies {
     }
 
     /// Lists the body files whose names begin with this byte. Files with other names are ignored.
-    pub(super) fn list_with_prefix(&self, part: u8) -> Result<Vec<FileId>> {
-        let path = self.dir.join(format!("{part:02x}"));
+    pub(super) fn list_with_prefix(&self, prefix: u8) -> Result<Vec<FileId>> {
+        let path = self.dir.join(format!("{prefix:02x}"));
         let failed = |error| StoreError::body(&path, "list it", error);
         let files = match std::fs::read_dir(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -98,7 +98,7 @@ impl Bodies {
         for file in files {
             let name = file.map_err(failed)?.file_name();
             let id = name.to_str().and_then(FileId::parse);
-            ids.extend(id.filter(|id| id.0 >> 56 == u64::from(part)));
+            ids.extend(id.filter(|id| id.0 >> 56 == u64::from(prefix)));
         }
         Ok(ids)
     }

@@ -1,7 +1,7 @@
 //! The catalog of stored objects in RocksDB: one row per key, its manifest, and bodies that are
 //! neither in a file nor in the pack.
 //!
-//! Invariants: an object's row, manifest and small body are written in one batch, and record and
+//! Invariants: an object's row, manifest and small body are written in one batch, and row and
 //! manifest are deleted in one. Small bodies are named by file number, so readers of a replaced
 //! version keep theirs. Every unpacked body without a row (being filled or freed) is noted as a leftover,
 //! before its file is created or in the batch that deletes its row, so that a start frees them

@@ -70,14 +70,14 @@ pub(super) struct CatalogRow {
     pub(super) charge_bytes: u64,
     /// One bit per missing chunk, in the format of [`super::absent`].
     pub(super) absent: Vec<u8>,
-    /// 0 in records of an earlier version.
+    /// 0 in rows of an earlier version.
     pub(super) chunk_size: u32,
     /// See [`super::protection`].
     pub(super) is_protected: bool,
     /// See [`super::Store::mark_prefetched`].
     pub(super) is_prefetched: bool,
     /// Unix time in seconds from which the object can be neither served nor validated; 0 for never,
-    /// and in records of an earlier version.
+    /// and in rows of an earlier version.
     pub(super) useless_at_s: u32,
 }
 
@@ -130,7 +130,7 @@ struct EncodedRow {
     chunks: u32,
     #[prost(uint64, tag = "6")]
     stored_ms: u64,
-    /// 0 in records of an earlier version.
+    /// 0 in rows of an earlier version.
     #[prost(uint64, tag = "7")]
     charge_bytes: u64,
     #[prost(bytes = "vec", tag = "8")]

@@ -17,7 +17,7 @@ pub(super) const BLOCK_BYTES: u64 = 4096;
 pub(super) const ROW_BODY_BYTES_MAX: u64 = 2 * BLOCK_BYTES;
 /// The row, the keys of all rows, and their share of RocksDB's indexes and filters, in bytes.
 const ROWS_BYTES: u64 = 256;
-/// Like [`ROWS_BYTES`], but including the headers, for records that were written before charges
+/// Like [`ROWS_BYTES`], but including the headers, for rows that were written before charges
 /// were stored.
 const OLD_ROWS_BYTES: u64 = 1024;
 /// A chunk hash in the manifest, with tag and length, in bytes.

@@ -75,7 +75,7 @@ impl StoreState {
             self.disk.pack.sync()?;
         }
         let put = self.disk.catalog.put(&catalog_row, manifest, row, replaced);
-        // A power failure must not bring back a protected record whose body was freed.
+        // A power failure must not bring back a protected row whose body was freed.
         let put = put.and_then(|()| if is_protected { self.disk.catalog.sync() } else { Ok(()) });
         // A write that failed may have reached the log nevertheless.
         put.inspect_err(|_| self.note_unlisted([body]))?;

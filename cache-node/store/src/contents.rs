@@ -143,7 +143,7 @@ impl Store {
         self.shared.metrics.stored.get()
     }
 
-    /// Number of objects, and parts of objects, evicted since the start.
+    /// Number of objects, and ends of objects, evicted since the start.
     pub fn evicted(&self) -> u64 {
         self.shared.metrics.evictions.get() + self.shared.metrics.parts_evicted.get()
     }

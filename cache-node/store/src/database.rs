@@ -23,7 +23,7 @@ const PROBE_KEY: &[u8] = b"probe";
 const BUDGET_DIVISOR: u64 = 16;
 const BUFFER_BYTES_MIN: usize = 1024 * 1024;
 const BLOCK_CACHE_BYTES: usize = 32 * 1024 * 1024;
-/// The block cache of a large store grows further, to the smaller of these parts of budget and memory.
+/// The block cache of a large store grows further, to the smaller of these shares of budget and memory.
 /// Write buffers do not, since the disk's reserve must hold them.
 const LARGE_BUDGET_DIVISOR: u64 = 2048;
 const MEMORY_DIVISOR: u64 = 32;

@@ -1,7 +1,7 @@
 //! Frees disk space at startup. RocksDB must write to open the catalog, so on a full disk the body
 //! files are evicted first, and their rows are deleted afterwards.
 //!
-//! Invariant: a process that is killed in between leaves records without files, which
+//! Invariant: a process that is killed in between leaves rows without files, which
 //! [`super::scrub`] drops.
 
 use std::cmp::Reverse;
@@ -58,8 +58,9 @@ impl Evictions {
 
 fn list_newest_first(bodies: &Bodies, protected: &HashSet<FileId>) -> Result<Vec<(FileId, u64)>> {
     let mut files = Vec::new();
-    for part in 0..=u8::MAX {
-        for file in bodies.list_with_prefix(part)?.into_iter().filter(|it| !protected.contains(it))
+    for prefix in 0..=u8::MAX {
+        for file in
+            bodies.list_with_prefix(prefix)?.into_iter().filter(|it| !protected.contains(it))
         {
             let Ok(metadata) = std::fs::symlink_metadata(bodies.path(file)) else { continue };
             files.push((metadata.modified().ok(), file, metadata.blocks() * BLOCK_BYTES));

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! DIR/store/LOCK                      one process at a time
-//! DIR/store/catalog/                  RocksDB: records, manifests, bodies up to 8 KiB
+//! DIR/store/catalog/                  RocksDB: rows, manifests, bodies up to 8 KiB
 //! DIR/store/pack                      bodies up to 64 KiB
 //! DIR/store/bodies/<2 hex>/<16 hex>   larger bodies, one sparse file each
 //! ```
@@ -41,7 +41,7 @@
 //! - An object can be found only after its data is written, and then the catalog. A killed process
 //!   loses no finished object. Large and protected objects are synced first; the kernel writes small
 //!   ones in groups. A power failure may lose the newest 64 MiB, and damage those small objects.
-//! - Everything that objects need (bodies, manifests, records) stays within the budget, also while
+//! - Everything that objects need (bodies, manifests, rows) stays within the budget, also while
 //!   they are filled, or read after their removal. Only protected objects may exceed a budget that
 //!   was reduced.
 //! - An object is replaced in one step. Readers of the previous version continue.

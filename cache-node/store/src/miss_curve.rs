@@ -5,7 +5,7 @@
 //! bytes. Objects larger than a unit are always sampled. The memory is therefore the same for any store
 //! and any content, and a few large objects cannot distort the estimate.
 //!
-//! Not modelled: expiry, purges, pins, and the eviction of parts. The policies start empty.
+//! Not modelled: expiry, purges, pins, and trimming. The policies start empty.
 
 use shoal_base::metrics::CURVE_PERCENTS;
 use shoal_eviction::Policy;

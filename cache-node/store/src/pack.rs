@@ -9,7 +9,7 @@
 //! segments would have to be compacted too, since eviction spares what is read. In return, a body wastes
 //! up to 4 KiB, and a full store writes at scattered offsets. The pack is used only on ext4, XFS and tmpfs.
 //!
-//! Invariants: only records say which slots are used, so a start frees all other blocks. A slot is
+//! Invariants: only rows say which slots are used, so a start frees all other blocks. A slot is
 //! freed once, after its last reader. A crash may leave a row with other bytes in its slot,
 //! which fail their hash. This module does not know keys, hashes or the budget.
 

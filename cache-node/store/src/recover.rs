@@ -47,7 +47,7 @@ const LOCK_FILE: &str = "LOCK";
 const LOCK_MODE: u32 = 0o600;
 
 type RowList = PagedList<(ObjectKey, CatalogRow)>;
-/// All objects in the catalog, and the numbers of bodies and records that were left over.
+/// All objects in the catalog, and the numbers of bodies and rows that were left over.
 type RecoveredRows = (RowList, usize, usize);
 
 /// Opens the store, creating its directory if necessary. Also returns the pending check of its
@@ -238,8 +238,8 @@ fn recover(
 /// Removes all body files, since a new catalog refers to none of them.
 fn remove_all(bodies: &Bodies) -> Result<usize> {
     let mut count = 0;
-    for part in 0..=u8::MAX {
-        let files = bodies.list_with_prefix(part)?;
+    for prefix in 0..=u8::MAX {
+        let files = bodies.list_with_prefix(prefix)?;
         files.iter().try_for_each(|file| bodies.remove(*file))?;
         count += files.len();
     }

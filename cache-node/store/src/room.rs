@@ -265,25 +265,25 @@ impl StoreState {
             turn.restart_with_all();
             (taken, end) = self.table.take_victims(need, &mut turn);
         }
-        let (part, shard) = end.unzip();
-        let absent = part.as_ref().map(|part| Arc::clone(&part.absent));
+        let (trimmed, shard) = end.unzip();
+        let absent = trimmed.as_ref().map(|end| Arc::clone(&end.absent));
         // The object is not in use, so it has no writer; new users wait for its shard.
         let writing = absent.as_ref().and_then(|absent| absent.try_writing());
         drop(shard);
-        if taken.is_empty() && part.is_none() {
+        if taken.is_empty() && trimmed.is_none() {
             return Ok(None);
         }
         let whole_bytes = sum_charges(&taken);
         let has_rows = taken.iter().any(|it| it.reclaim.body.place == BodyLocation::Inline);
         let deleted = self.delete_evicted(taken, &turn);
-        let part_bytes = part.map_or(Ok(0), move |part| self.evict_chunks(part, turn, writing));
+        let trimmed_bytes = trimmed.map_or(Ok(0), move |end| self.evict_chunks(end, turn, writing));
         self.disk.try_reclaim_waiting()?;
-        // A full disk refuses to delete records too. Files are removed nevertheless to free space; at
+        // A full disk refuses to delete rows too. Files are removed nevertheless to free space; at
         // the next start, a row without its file is dropped.
         if has_rows {
             deleted?;
         }
-        Ok(Some(whole_bytes + part_bytes?))
+        Ok(Some(whole_bytes + trimmed_bytes?))
     }
 
     /// Waits for a key's turn, and claims its row. Evicts objects if that would exceed their maximum
@@ -323,12 +323,12 @@ impl StoreState {
     /// Frees the space of evicted chunks and returns the number of freed bytes.
     fn evict_chunks(
         &self,
-        part: TrimmedEnd,
+        trimmed: TrimmedEnd,
         turn: Turn<'_>,
         writing: Option<MutexGuard<'_, ()>>,
     ) -> Result<u64> {
         let TrimmedEnd { key, file, object_id, absent, chunks, bytes, reservation, charge_bytes } =
-            part;
+            trimmed;
         let catalog = &self.disk.catalog;
         let noted = catalog.note_change(file).and_then(|()| {
             catalog.update(&key, None, |catalog_row| {

@@ -33,7 +33,7 @@ pub(super) struct Scrub {
     /// Files that had a row when the store was opened, sorted.
     known: Vec<FileId>,
     /// First bytes of the names of files that are still to be checked.
-    parts: RangeInclusive<u8>,
+    prefixes: RangeInclusive<u8>,
     /// The last checked object. Objects are checked after all files.
     after: Option<ObjectKey>,
     removed: usize,
@@ -46,7 +46,7 @@ impl Scrub {
         let files = bodies.filter(|body| body.place == BodyLocation::File);
         let mut known: Vec<FileId> = files.map(|body| body.file).collect();
         known.sort_unstable();
-        Self { known, parts: 0..=u8::MAX, after: None, removed: 0, dropped: 0 }
+        Self { known, prefixes: 0..=u8::MAX, after: None, removed: 0, dropped: 0 }
     }
 
     /// Checks everything, until the store is closed or dropped.
@@ -71,9 +71,9 @@ impl Scrub {
 
     /// Checks the next files or objects; returns the number of files, or `None` after the last. Blocks.
     fn step(&mut self, shared: &StoreState) -> Option<usize> {
-        if let Some(part) = self.parts.next() {
-            return Some(self.remove_orphans(shared, part).unwrap_or_else(|error| {
-                tracing::warn!(%error, part, "some body files were not checked");
+        if let Some(prefix) = self.prefixes.next() {
+            return Some(self.remove_orphans(shared, prefix).unwrap_or_else(|error| {
+                tracing::warn!(%error, part = prefix, "some body files were not checked");
                 0
             }));
         }
@@ -94,9 +94,9 @@ impl Scrub {
         Some(files.len())
     }
 
-    fn remove_orphans(&mut self, shared: &StoreState, part: u8) -> Result<usize> {
+    fn remove_orphans(&mut self, shared: &StoreState, prefix: u8) -> Result<usize> {
         let bodies = &shared.disk.bodies;
-        let files = bodies.list_with_prefix(part)?;
+        let files = bodies.list_with_prefix(prefix)?;
         let checked = files.len();
         for file in files {
             if self.known.binary_search(&file).is_err() && !bodies.was_created_here(file) {

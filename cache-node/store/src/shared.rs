@@ -54,7 +54,7 @@ impl Store {
     }
 }
 
-/// The store's parts.
+/// The store's components.
 #[derive(Debug)]
 pub(super) struct StoreState {
     pub(super) dir: PathBuf,

@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_on_one_disk_share_it_and_keep_their_parts() {
+    fn nodes_on_one_disk_share_it_and_keep_their_shares() {
         let first = budget_bytes(0, disk(1000, 1000), 3);
         assert_eq!(first, 300 * GIB);
         for stored in [100, 200, 300] {

@@ -15,7 +15,7 @@ pub const TRIM_FROM_BYTES: u64 = 64 * 1024 * 1024;
 /// The smallest end that is evicted, and the smallest remainder, is [`TRIM_FROM_BYTES`] divided by
 /// this.
 const STEP_DIVISOR: u64 = 4;
-/// Most parts in which an object is evicted.
+/// Most steps in which an object is evicted.
 const STEPS_MAX: u64 = 64;
 
 /// The part of an object that is evicted.
@@ -85,7 +85,7 @@ mod tests {
         assert_eq!(chunks(10 * MIB, &[8, 3], 3 * MIB), Some(vec![9, 7, 6]));
         assert_eq!(chunks(256 * MIB, &[], 1).unwrap().len(), 4, "at most 64 times");
         let odd = plan_without(10 * MIB - 5000, &[9], 1).unwrap();
-        assert_eq!(odd.freed_bytes, 2 * MIB, "it was cut before");
+        assert_eq!(odd.freed_bytes, 2 * MIB, "it was trimmed before");
         assert_eq!(odd.first, 7);
         let last = plan_without(10 * MIB - 5000, &[], 1).unwrap();
         assert_eq!(last.freed_bytes, 3 * MIB - 4096 - charge::for_bitmap(10));
@@ -96,7 +96,7 @@ mod tests {
     fn object_is_evicted_whole_if_it_or_its_remainder_is_small() {
         assert_eq!(chunks(7 * MIB, &[], 1), None, "small");
         assert_eq!(chunks(10 * MIB, &[], 9 * MIB), None, "too little would be left");
-        assert_eq!(chunks(10 * MIB, &[2, 3, 4, 5, 6, 7, 8], 1), None, "no more to cut");
+        assert_eq!(chunks(10 * MIB, &[2, 3, 4, 5, 6, 7, 8], 1), None, "no more to trim");
         assert_eq!(plan(10 * MIB, 0, None, 1, 8 * MIB), None, "an earlier version wrote it");
     }
 }

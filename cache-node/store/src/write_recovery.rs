@@ -65,7 +65,7 @@ impl StoreState {
         Ok(())
     }
 
-    /// Deletes records that differ from the table: their objects were removed while the catalog
+    /// Deletes rows that differ from the table: their objects were removed while the catalog
     /// refused writes. A table entry with the same key has lost its manifest, and is removed too.
     fn reconcile(&self) -> Result<()> {
         let turn = self.turns.wait_for_all();

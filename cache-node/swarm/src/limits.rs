@@ -1,4 +1,4 @@
-//! PURE. The limits on a node's lanes and uploads. Each grows with the cores, as far as a part of the
+//! PURE. The limits on a node's lanes and uploads. Each grows with the cores, as far as a share of the
 //! budget for memory has room for it. A small machine has the lower bounds.
 
 use std::sync::LazyLock;
@@ -65,11 +65,11 @@ pub(crate) struct ObjectLaneCounts {
 }
 
 impl ObjectLaneCounts {
-    /// Whether a further lane to the member may be opened. Every member may have its equal part, and at
+    /// Whether a further lane to the member may be opened. Every member may have its equal share, and at
     /// least one lane. A busy one gets more while half of all lanes are left for the others.
     pub(crate) fn allows_another(self) -> bool {
-        let part = (self.total_max / self.members.max(1)).max(1);
-        let total_max = if self.to_member < part { self.total_max } else { self.total_max / 2 };
+        let share = (self.total_max / self.members.max(1)).max(1);
+        let total_max = if self.to_member < share { self.total_max } else { self.total_max / 2 };
         self.to_member < self.to_member_max && self.total < total_max
     }
 }

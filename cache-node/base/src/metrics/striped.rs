@@ -24,7 +24,7 @@ fn find_own_stripe() -> usize {
     STRIPE.with(|stripe| *stripe)
 }
 
-/// One thread's part of a number. With its reference counts, it fills two cache lines.
+/// One thread's share of a number. With its reference counts, it fills two cache lines.
 #[derive(Debug, Default)]
 #[repr(align(64))]
 pub(super) struct Stripe(AtomicU64);

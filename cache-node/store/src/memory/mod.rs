@@ -3,7 +3,7 @@
 //!
 //! Each shard has its own lock and policy, since a hit from disk offers its chunk to the policy. The
 //! shards share the limit and the policy's clock, so nothing is evicted before the whole cache is full.
-//! Then a shard that exceeds its equal part of the limit makes the room.
+//! Then a shard that exceeds its equal share of the limit makes the room.
 //!
 //! Invariants: the charged bytes never exceed the limit. Entries are identified by file number,
 //! which is never reused, so versions cannot be confused. All contents were verified. A thread waits
@@ -48,7 +48,7 @@ fn slot_for_key(key: &ObjectKey) -> CacheSlot {
 struct CacheShard {
     /// A read-write lock, so that lookups do not block each other.
     entries: RwLock<CacheEntries>,
-    /// This shard's part of [`CacheTotals::charged_bytes`]. It changes under the exclusive lock.
+    /// This shard's share of [`CacheTotals::charged_bytes`]. It changes under the exclusive lock.
     charged_bytes: AtomicU64,
     /// Locked while chunks move to [`Pages`], so that each moves once.
     moving: Mutex<()>,
@@ -323,14 +323,14 @@ impl MemoryCache {
     ) -> bool {
         let own = self.find_shard_number(&slot);
         let count = self.shards.len();
-        let part_bytes = self.limit_bytes / count as u64;
+        let share_bytes = self.limit_bytes / count as u64;
         let add = |bytes: u64| bytes.checked_add(charge).filter(|sum| *sum <= self.limit_bytes);
         let total = &self.totals.charged_bytes;
         while total.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_err() {
             let others = (1..count).map(|step| &self.shards[(own + step) % count]);
             let mut larger =
-                others.filter(|other| other.charged_bytes.load(Ordering::Relaxed) > part_bytes);
-            let has_evicted_elsewhere = entries.eviction.bytes() + charge <= part_bytes
+                others.filter(|other| other.charged_bytes.load(Ordering::Relaxed) > share_bytes);
+            let has_evicted_elsewhere = entries.eviction.bytes() + charge <= share_bytes
                 && larger.any(|other| {
                     try_write(&other.entries)
                         .is_some_and(|mut entries| self.evict(other, &mut entries, slot, freed))

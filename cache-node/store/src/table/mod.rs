@@ -10,7 +10,7 @@
 //! callers lock a key for lookups only.
 //!
 //! Decided: one eviction policy samples all shards. With one per shard, a large object would have to
-//! fit into its shard's part of the budget.
+//! fit into its shard's share of the budget.
 
 mod entry;
 mod ledger;

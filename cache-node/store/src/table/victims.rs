@@ -98,7 +98,7 @@ struct MarkedDuplicate {
 pub(crate) type LockedEnd<'a> = (TrimmedEnd, RwLockWriteGuard<'a, TableShard>);
 
 impl ObjectTable {
-    /// Removes a batch of victims, of which the last may be a part, and extends `turn` to them. The
+    /// Removes a batch of victims, of which the last may only be trimmed, and extends `turn` to them. The
     /// batch is empty if all objects are in use or in busy shards, and may free less than is missing.
     pub(crate) fn take_victims(
         &self,
@@ -128,9 +128,10 @@ impl ObjectTable {
                 self.metrics.last_copies_spared.inc();
             } else if !need.is_useless(&shard.rows[at]) {
                 let missing_bytes = need.missing_bytes.saturating_sub(freed_bytes);
-                let part = trim_tail(ledger, &mut shard, at, missing_bytes, need.trim_from_bytes);
-                if let Some(part) = part {
-                    return (taken, Some((part, shard)));
+                let trimmed =
+                    trim_tail(ledger, &mut shard, at, missing_bytes, need.trim_from_bytes);
+                if let Some(trimmed) = trimmed {
+                    return (taken, Some((trimmed, shard)));
                 }
                 let entries = ledger.count_evictable();
                 ledger.ranking.on_evict(key_prefix(&key), shard.rows[at].stamp.uses(), entries);

@@ -212,7 +212,7 @@ async fn overfill_with_small_bodies(test: &str, refusals_max: u32) {
         assert_stored(&store, number, SMALL).await;
     }
     let (first, _) = store.list(None, 1)[0];
-    assert!(store.remove(&first).await.unwrap(), "the catalog can still delete records");
+    assert!(store.remove(&first).await.unwrap(), "the catalog can still delete rows");
     store.close().await;
     drop(store);
     let store = open(dir.path(), 1024 * MIB, 0).await;

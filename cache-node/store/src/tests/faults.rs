@@ -178,7 +178,7 @@ async fn recovery_frees_a_removed_body_only_after_its_last_reader() {
 
 /// Simulates a power failure: unsynced files have arbitrary content, and the catalog's log ends
 /// anywhere.
-fn cut_power(store: &Store, from: &Path, to: &Path, seed: u64) {
+fn lose_power(store: &Store, from: &Path, to: &Path, seed: u64) {
     copy_directory(from, to);
     let unsynced = lock(&store.shared.disk.bodies.faults.unsynced).clone();
     for file in unsynced {
@@ -218,7 +218,7 @@ async fn power_failure_loses_only_the_newest_objects_and_corrupts_none() {
         let filling = store.begin(head(10_000 + seed, Some(2 * CHUNK))).await.unwrap();
         write(&filling, 0, body(1, CHUNK)).await.unwrap();
         let after = tempfile::tempdir().unwrap();
-        cut_power(&store, dir.path(), after.path(), seed);
+        lose_power(&store, dir.path(), after.path(), seed);
         drop(filling);
 
         let store = open(after.path(), 12 * MIB, 0).await;
@@ -256,7 +256,7 @@ async fn a_small_protected_body_survives_a_power_failure() {
         if is_stored_again {
             put(&store, 1, length).await;
         }
-        cut_power(&store, dir.path(), after.path(), 0);
+        lose_power(&store, dir.path(), after.path(), 0);
         assert_stored(&*open(after.path(), 3 * MIB, 0).await, 1, length).await;
     }
 }

@@ -116,7 +116,7 @@ fn scramble(number: u64) -> u64 {
 }
 
 #[test]
-fn one_shard_may_fill_the_cache_until_others_need_their_part() {
+fn one_shard_may_fill_the_cache_until_others_need_their_share() {
     let memory = memory(32 * MIB);
     let piece = chunk((MIB - ENTRY_BYTES) as usize);
     let count_cached =

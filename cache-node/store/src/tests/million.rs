@@ -22,7 +22,7 @@ const OBJECTS: u64 = 1_000_000;
 const FILE_EVERY: u64 = 20;
 const SMALL: usize = 2 * KIB;
 
-fn record(number: u64, length: u64) -> CatalogRow {
+fn make_row(number: u64, length: u64) -> CatalogRow {
     let object_id = ObjectId::new(*blake3::hash(&number.to_le_bytes()).as_bytes());
     let file = FileId::random().unwrap();
     let chunks = 1;
@@ -77,7 +77,7 @@ fn child_that_fills_a_table() {
             let (taken, _) = table.take_victims(RoomNeed::for_object(0), &mut turns.begin_empty());
             assert!(!taken.is_empty());
         }
-        let catalog_row = record(number, 400);
+        let catalog_row = make_row(number, 400);
         let reservation = budget.reserve(catalog_row.charge_bytes).unwrap();
         table.insert(spread_key(number), &catalog_row, reservation, None);
     }
@@ -104,7 +104,7 @@ fn fill(dir: &Path) {
     for number in 0..OBJECTS {
         let is_file = number % FILE_EVERY == 0;
         let length = if is_file { 70 * KIB } else { SMALL };
-        let catalog_row = record(number, length as u64);
+        let catalog_row = make_row(number, length as u64);
         let head = ObjectHead { key: spread_key(number), ..head(number, Some(length)) };
         let hash = ChunkHash::from_chunk(&number.to_le_bytes());
         let manifest = Manifest::new(head, length as u64, vec![hash]).unwrap();

@@ -158,8 +158,8 @@ async fn assert_stored(store: &Store, number: u64, length: usize) {
 
 /// Body files on disk, by length.
 fn files(dir: &Path) -> Vec<(PathBuf, u64)> {
-    let parts = std::fs::read_dir(dir.join("store/bodies")).unwrap();
-    let files = parts.flat_map(|part| std::fs::read_dir(part.unwrap().path()).unwrap());
+    let folders = std::fs::read_dir(dir.join("store/bodies")).unwrap();
+    let files = folders.flat_map(|folder| std::fs::read_dir(folder.unwrap().path()).unwrap());
     files.map(|file| file.unwrap()).map(|f| (f.path(), f.metadata().unwrap().len())).collect()
 }
 

@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_cut_or_oversized_message_is_an_error() {
+    async fn a_truncated_or_oversized_message_is_an_error() {
         let object = build_object();
         let mut frame = Vec::new();
         write_message(&mut frame, &object).await.unwrap();

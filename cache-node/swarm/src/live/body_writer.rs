@@ -1,4 +1,4 @@
-//! Cuts a response of the origin into chunks for the [`ChunkWriter`]. Readers get the bytes as they
+//! Splits a response of the origin into chunks for the [`ChunkWriter`]. Readers get the bytes as they
 //! arrive. Several responses may fill different ranges of one object.
 //!
 //! Invariant: if a chunk's hash is known, for example from a lost filler, no later byte of the response
@@ -67,11 +67,11 @@ impl BodyWriter {
         while !piece.is_empty() {
             let index = (self.position / size) as u32;
             let room = (size - self.position % size) as usize;
-            let part = piece.split_to(room.min(piece.len()));
-            self.position += part.len() as u64;
+            let slice = piece.split_to(room.min(piece.len()));
+            self.position += slice.len() as u64;
             let tail = self.tail.get_or_insert_with(|| self.live.open_tail());
-            tail.receive(index, &part, self.pace.bytes()).await;
-            if part.len() == room {
+            tail.receive(index, &slice, self.pace.bytes()).await;
+            if slice.len() == room {
                 self.store_tail(index).await?;
             }
         }

@@ -26,7 +26,7 @@ const TAIL_BYTES_MAX: usize = 40 * 1024;
 
 pub(super) const SPILL_LOST: &str = "the disk has lost the start of a chunk";
 
-/// A chunk of which a part has arrived.
+/// A chunk of which a piece has arrived.
 #[derive(Default)]
 pub(super) struct IncompleteChunk {
     chunk: u32,
@@ -85,7 +85,7 @@ impl IncompleteChunk {
 }
 
 /// The chunk that one origin fetch is currently receiving; removed on drop. Several fetches may
-/// receive parts of one object at the same time.
+/// receive pieces of one object at the same time.
 pub(crate) struct Tail {
     live: Arc<Live>,
     number: u64,
@@ -143,7 +143,7 @@ impl Live {
     }
 
     /// Finds the longest readable beginning of a chunk, from the origin or from pieces. Calls `read` with
-    /// the offset and the bytes of its part in memory.
+    /// the offset and the bytes of its piece in memory.
     fn with_tail<T>(&self, chunk: u32, read: impl FnOnce(usize, &[u8]) -> T) -> T {
         let tails = self.tails.lock();
         let starts = self.chunk_starts.lock();

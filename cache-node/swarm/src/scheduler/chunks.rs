@@ -72,7 +72,7 @@ pub(super) struct ChunkWindow {
 impl ChunkWindow {
     /// Removes the chunks of `set`.
     pub(super) fn remove(&mut self, set: &Chunks) {
-        let there = self.part_of(set);
+        let there = self.words_of(set);
         self.words.iter_mut().zip(there).for_each(|(word, bits)| *word &= !bits);
     }
 
@@ -95,17 +95,17 @@ impl ChunkWindow {
     pub(super) fn overlaps(&self, set: &Chunks) -> bool {
         self.words
             .iter()
-            .zip(self.part_of(set))
+            .zip(self.words_of(set))
             .any(|(ours, theirs)| *ours != 0 && ours & theirs != 0)
     }
 
-    fn part_of<'a>(&self, set: &'a Chunks) -> &'a [u64] {
+    fn words_of<'a>(&self, set: &'a Chunks) -> &'a [u64] {
         set.words.get(self.first..).unwrap_or_default()
     }
 
     /// Returns the chunks that are in this window and in `set`, lowest first.
     pub(super) fn common<'a>(&'a self, set: &'a Chunks) -> impl Iterator<Item = u32> + 'a {
-        let words = (self.first as u32..).zip(self.words.iter().zip(self.part_of(set)));
+        let words = (self.first as u32..).zip(self.words.iter().zip(self.words_of(set)));
         words.flat_map(|(at, (ours, theirs))| {
             let some = |bits: u64| (bits != 0).then_some(bits);
             let left =

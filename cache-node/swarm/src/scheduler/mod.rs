@@ -1,5 +1,5 @@
 //! PURE. Fetches one object from a swarm: holders with all chunks, a filling node that receives
-//! them in order, and mates that fetch the object at the same time and have parts of it.
+//! them in order, and mates that fetch the object at the same time and have chunks of it.
 //!
 //! `on(now, event) -> actions`: no clock, no socket, no task.
 //!

@@ -28,7 +28,7 @@ async fn pull_with_liar(transport: TestTransport, lie: PeerLie) -> TestPeer {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pull_succeeds_with_one_honest_peer_despite_any_lie() {
     let lies = [
-        PeerLie::Cut,
+        PeerLie::Truncated,
         PeerLie::Short,
         PeerLie::Late,
         PeerLie::Reordered,
@@ -40,7 +40,7 @@ async fn pull_succeeds_with_one_honest_peer_despite_any_lie() {
         // The honest peer may have sent everything before the other one was asked.
         let bad = taker.metrics.bad_chunks.get();
         assert!(
-            bad <= u64::from(matches!(lie, PeerLie::Cut)),
+            bad <= u64::from(matches!(lie, PeerLie::Truncated)),
             "{way:?}, {lie:?}: {bad} bad chunks"
         );
     }
@@ -56,7 +56,7 @@ async fn holder_that_lost_the_object_causes_no_extra_bytes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pull_from_only_a_liar_fails_as_stuck() {
-    let lies = [PeerLie::Cut, PeerLie::Unasked];
+    let lies = [PeerLie::Truncated, PeerLie::Unasked];
     for (way, lie) in TestTransport::ALL.into_iter().flat_map(|way| lies.map(|lie| (way, lie))) {
         let taker = node_by(way, 1).await;
         let other = node_by(way, 2).await;
@@ -71,7 +71,7 @@ async fn pull_from_only_a_liar_fails_as_stuck() {
         let failed = pulled.expect("the pull never ends");
         assert!(matches!(failed, Err(GatherError::Stuck { .. })), "{lie:?}: {failed:?}");
         let bad = taker.metrics.bad_chunks.get();
-        assert!(bad > 0 || !matches!(lie, PeerLie::Cut), "{way:?}: no bad chunk was counted");
+        assert!(bad > 0 || !matches!(lie, PeerLie::Truncated), "{way:?}: no bad chunk was counted");
         drop(live);
         assert!(taker.store.get(&KEY).await.is_none(), "{lie:?}");
     }

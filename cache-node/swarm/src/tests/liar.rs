@@ -16,7 +16,7 @@ pub(crate) enum PeerLie {
     /// One bit of every chunk is flipped.
     Flipped,
     /// Every chunk lacks its last byte.
-    Cut,
+    Truncated,
     /// Only half of the requested chunks are sent.
     Short,
     /// Nothing is sent, and the stream does not end.
@@ -54,7 +54,7 @@ impl Liar {
         let right: Vec<_> = wanted.iter().map(|index| piece(*index)).collect();
         let pieces = match self.1 {
             PeerLie::Flipped => changed(right, |data| data[7] ^= 1),
-            PeerLie::Cut => changed(right, |data| data.truncate(data.len() - 1)),
+            PeerLie::Truncated => changed(right, |data| data.truncate(data.len() - 1)),
             PeerLie::Short => changed(right.into_iter().take(half).collect(), |_| {}),
             PeerLie::Late => futures::stream::pending().boxed(),
             PeerLie::Reordered => changed(right.into_iter().rev().collect(), |_| {}),
@@ -133,7 +133,7 @@ impl Peer for Liar {
             data: Bytes::from_static(b"lie"),
         };
         let event = match self.1 {
-            PeerLie::Cut => {
+            PeerLie::Truncated => {
                 let piece =
                     v1::FollowPiece { index: 0, offset: 0, hash: lie.hash, data: "trut".into() };
                 v1::follow_event::Event::Piece(piece)

@@ -175,7 +175,7 @@ async fn another_version_never_follows_pieces() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn piece_that_does_not_match_its_hash_is_refused() {
     let node = node(1).await;
-    let liar = liar(TestTransport::Grpc, Bytes::new(), PeerLie::Cut, &node.tasks).await;
+    let liar = liar(TestTransport::Grpc, Bytes::new(), PeerLie::Truncated, &node.tasks).await;
     let error = follow_fill(&node, &liar).await.next().await.unwrap().unwrap_err();
     assert!(error.to_string().contains("a piece that does not match"), "{error}");
     assert_eq!(node.metrics.bad_chunks.get(), 1);

@@ -48,7 +48,7 @@ impl Links {
     }
 
     /// Drops all transfers of a host.
-    pub(super) fn cut(&mut self, host: usize) {
+    pub(super) fn sever(&mut self, host: usize) {
         self.uploads[host].clear();
         self.senders[host].clear();
         self.uploads.iter_mut().for_each(|flows| flows.retain(|flow| flow.to != host));
@@ -72,8 +72,8 @@ impl Links {
         for (share, flows) in self.up_share.iter().zip(&mut self.uploads) {
             let bytes = |flow: &Flow| share.min(self.down_share[flow.to]);
             // Receivers may have raised their shares since the sender chose its own.
-            let part = (self.step_bytes / flows.iter().map(bytes).sum::<f32>()).min(1.0);
-            flows.iter_mut().for_each(|flow| flow.bytes -= bytes(flow) * part);
+            let share = (self.step_bytes / flows.iter().map(bytes).sum::<f32>()).min(1.0);
+            flows.iter_mut().for_each(|flow| flow.bytes -= bytes(flow) * share);
             completed.extend(flows.extract_if(.., |flow| flow.bytes < 1.0));
         }
         for flow in &completed {

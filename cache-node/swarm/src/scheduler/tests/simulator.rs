@@ -270,7 +270,7 @@ impl Simulator {
                 self.hosts[victim].alive = false;
                 self.waiting -= usize::from(self.hosts[victim].done_us.is_none());
                 self.hosts[victim].queue.clear();
-                self.links.cut(victim);
+                self.links.sever(victim);
                 (0..self.hosts.len()).for_each(|host| self.upload(host));
                 for host in 1..self.hosts.len() {
                     self.deliver(host, SwarmEvent::Lost(NodeId(victim as u64)));
