@@ -87,8 +87,13 @@ impl<K: Copy + Eq + Hash> Policy<K> {
 
     /// Records a use of `key`. Concurrent uses may be counted as one.
     pub fn on_use(&self, key: &K) {
+        self.on_use_at(key, self.ranking.now_bytes());
+    }
+
+    /// Like [`Policy::on_use`], with the clock that the shards of a cache share.
+    pub fn on_use_at(&self, key: &K, now_bytes: u64) {
         if let Some(&at) = self.positions.get(key) {
-            self.entries[at].stamp.add_uses(1, self.ranking.now_bytes());
+            self.entries[at].stamp.add_uses(1, now_bytes);
         }
     }
 
@@ -104,29 +109,37 @@ impl<K: Copy + Eq + Hash> Policy<K> {
 
     /// Removes and returns the next victim; `None` if all entries are held.
     pub fn victim(&mut self, is_held: impl FnMut(&K) -> bool) -> Option<K> {
-        self.victim_of_shard(self.bytes, is_held)
+        let (_, key) = self.propose_victim(self, self.bytes, is_held)?;
+        self.evict(&key);
+        Some(key)
+    }
+
+    /// Returns the rank and key of a victim among the entries of `shard`, as this policy judges them.
+    /// The highest rank should be evicted. Both are shards of a cache that holds `cached_bytes`.
+    pub fn propose_victim(
+        &self,
+        shard: &Self,
+        cached_bytes: u64,
+        mut is_held: impl FnMut(&K) -> bool,
+    ) -> Option<(i64, K)> {
+        let entries = &shard.entries[..];
+        let rank =
+            |at: usize| self.ranking.rank(&entries[at].stamp, entries[at].bytes, cached_bytes);
+        let is_held = |at: usize| is_held(&entries[at].key);
+        let at = self.ranking.select(entries.len(), |at| Some(rank(at)), is_held)?;
+        Some((rank(at), entries[at].key))
+    }
+
+    /// Removes a victim; false if it is not in the cache.
+    pub fn evict(&mut self, key: &K) -> bool {
+        let Some(&at) = self.positions.get(key) else { return false };
+        self.ranking.on_evict(hash_key(key), self.entries[at].stamp.uses(), self.entries.len());
+        self.on_remove(key)
     }
 
     /// Advances the clock to `now_bytes`. The shards of one cache thus agree on the age of an entry.
     pub fn advance_to(&mut self, now_bytes: u64) {
         self.ranking.advance(now_bytes.saturating_sub(self.ranking.now_bytes()));
-    }
-
-    /// Like [`Policy::victim`], for one shard of a cache that holds `cached_bytes`.
-    pub fn victim_of_shard(
-        &mut self,
-        cached_bytes: u64,
-        mut is_held: impl FnMut(&K) -> bool,
-    ) -> Option<K> {
-        let entries = &self.entries[..];
-        let rank = |at: usize| {
-            Some(self.ranking.rank(&entries[at].stamp, entries[at].bytes, cached_bytes))
-        };
-        let at = self.ranking.select(entries.len(), rank, |at| is_held(&entries[at].key))?;
-        let key = entries[at].key;
-        self.ranking.on_evict(hash_key(&key), entries[at].stamp.uses(), entries.len());
-        self.on_remove(&key);
-        Some(key)
     }
 
     /// Whether `key` was evicted recently.

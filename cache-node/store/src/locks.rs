@@ -27,6 +27,10 @@ pub(super) fn try_lock<T>(mutex: &Mutex<T>) -> Option<MutexGuard<'_, T>> {
     ignore_poison(mutex.try_lock())
 }
 
+pub(super) fn try_read<T>(locked: &RwLock<T>) -> Option<RwLockReadGuard<'_, T>> {
+    ignore_poison(locked.try_read())
+}
+
 pub(super) fn try_write<T>(locked: &RwLock<T>) -> Option<RwLockWriteGuard<'_, T>> {
     ignore_poison(locked.try_write())
 }

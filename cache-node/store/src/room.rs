@@ -4,7 +4,7 @@
 //! Invariants: nothing is evicted for an object that would not fit anyway. Only one eviction runs
 //! at a time, so that concurrent requests do not fail while another one frees space. Objects in use
 //! are not evicted, since that would free nothing. An eviction waits for a commit only if all its
-//! possible victims are in busy shards.
+//! possible victims, or all cold duplicates, are in busy shards.
 //!
 //! Objects are evicted in batches that make room for the next few too, so most fills wait for no
 //! eviction. A store has no *spare room* once 15/16 of its bytes or objects are used.
@@ -96,9 +96,12 @@ impl Store {
             let wanted_bytes = shared.budget.used().saturating_add(bytes);
             let needed_bytes = wanted_bytes.saturating_sub(shared.capacity_bytes());
             let mut turn = shared.turns.begin_empty();
-            let Some(taken) = shared.table.take_any_duplicates(needed_bytes, &mut turn) else {
-                return Ok(false);
-            };
+            let mut taken = shared.table.take_any_duplicates(needed_bytes, &mut turn);
+            if taken.is_none() && turn.has_found_any_busy() {
+                turn.restart_with_all();
+                taken = shared.table.take_any_duplicates(needed_bytes, &mut turn);
+            }
+            let Some(taken) = taken else { return Ok(false) };
             let deleted = shared.delete_evicted(taken, &turn);
             drop(turn);
             shared.disk.try_reclaim_waiting()?;

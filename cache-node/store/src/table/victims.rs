@@ -94,6 +94,9 @@ struct MarkedDuplicate {
     key_prefix: u64,
 }
 
+/// The only cold duplicates are in busy shards. No last copy may be evicted instead.
+struct BusyDuplicates;
+
 /// A trimmed end, and the lock that keeps new readers from its object.
 pub(crate) type LockedEnd<'a> = (TrimmedEnd, RwLockWriteGuard<'a, TableShard>);
 
@@ -111,7 +114,7 @@ impl ObjectTable {
         let mut taken = Vec::new();
         let mut freed_bytes = 0;
         for _ in 0..SELECTIONS_MAX {
-            let duplicate = self.pop_cold_duplicate(ledger, &need, turn);
+            let Ok(duplicate) = self.pop_cold_duplicate(ledger, &need, turn) else { break };
             let Some(key) = duplicate.or_else(|| self.select_victim(ledger, &need, turn)) else {
                 break;
             };
@@ -215,11 +218,12 @@ impl ObjectTable {
         ledger: &mut TableLedger,
         need: &RoomNeed,
         turn: &mut Turn<'_>,
-    ) -> Option<ObjectKey> {
+    ) -> Result<Option<ObjectKey>, BusyDuplicates> {
         let written_bytes = self.written_bytes();
+        let mut outcome = Ok(None);
         let mut skipped = 0;
         while skipped < WARM_DUPLICATES_MAX.min(ledger.duplicates.len()) {
-            let prefix = ledger.duplicates.pop_front()?;
+            let Some(prefix) = ledger.duplicates.pop_front() else { break };
             let Some((shard, at)) = self.find_duplicate(prefix) else { continue };
             let (key, row) = (shard.rows.key(at), &shard.rows[at]);
             let can_borrow =
@@ -229,13 +233,16 @@ impl ObjectTable {
                 written_bytes.saturating_add(need.new_bytes).saturating_sub(used_at_bytes);
             let is_cold = idle_bytes >= self.budget_bytes / COLD_AFTER_DIVISOR
                 || (can_borrow && used_at_bytes <= written_bytes);
-            if is_cold && need.allows(row) && !shard.is_held(at) && turn.try_add(key) {
-                return Some(*key);
+            if is_cold && need.allows(row) && !shard.is_held(at) {
+                if turn.try_add(key) {
+                    return Ok(Some(*key));
+                }
+                outcome = Err(BusyDuplicates);
             }
             ledger.duplicates.push_back(prefix);
             skipped += 1;
         }
-        None
+        outcome
     }
 
     /// Removes duplicates with at least `needed_bytes`, warm ones too, and extends `turn` to them; none

@@ -116,7 +116,7 @@ fn scramble(number: u64) -> u64 {
 }
 
 #[test]
-fn one_shard_may_fill_the_cache_until_others_need_their_share() {
+fn one_shard_may_fill_the_cache_and_gives_its_old_entries_up() {
     let memory = memory(32 * MIB);
     let piece = chunk((MIB - ENTRY_BYTES) as usize);
     let count_cached =
@@ -124,11 +124,26 @@ fn one_shard_may_fill_the_cache_until_others_need_their_share() {
     (0..32).for_each(|at| memory.put_chunk(FileId(4 * at), 0, piece.clone()));
     assert_eq!(count_cached(0), 32);
     (0..32).for_each(|at| memory.put_chunk(FileId(4 * at + 1), 0, piece.clone()));
-    assert_eq!((count_cached(0), count_cached(1), memory.bytes()), (24, 8, 32 * MIB));
+    assert_eq!((count_cached(0), count_cached(1), memory.bytes()), (0, 32, 32 * MIB));
 
-    let _stalled = memory.stall_eviction(FileId(0));
+    let _stalled = memory.stall_eviction(FileId(1));
     memory.put_chunk(FileId(2), 0, piece);
     assert!(!memory.has_chunk(FileId(2), 0), "it waits for no other shard");
+}
+
+#[test]
+fn popular_objects_that_just_fit_displace_cold_ones_in_all_shards() {
+    let memory = memory(192 * MIB);
+    let piece = chunk(CHUNK_BYTES_MIN as usize);
+    let count_misses = |objects: Range<u64>| {
+        let slots = objects.flat_map(|it| (0..8).map(move |index| (FileId(scramble(it)), index)));
+        let missed = slots.filter(|(file, index)| memory.chunk(*file, *index).is_none());
+        missed.map(|(file, index)| memory.put_chunk(file, index, piece.clone())).count()
+    };
+    count_misses(100..300);
+    let misses = [(); 6].map(|()| count_misses(0..72));
+    println!("{misses:?} of 576 chunks missed");
+    assert_eq!(misses[5], 0, "{misses:?}");
 }
 
 #[test]

@@ -154,6 +154,38 @@ async fn an_eviction_and_a_mark_wait_for_a_busy_shard_if_they_need_it() {
     assert_stored(&store, in_shard(6), LENGTH).await;
 }
 
+#[tokio::test]
+async fn a_duplicate_in_a_busy_shard_is_awaited_and_no_last_copy_is_evicted() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path(), 2 * cost(LENGTH), 0).await;
+    put(&store, in_shard(9), LENGTH).await;
+    for is_copy in [true, false] {
+        let duplicate = put(&store, in_shard(5), LENGTH).await.object_id();
+        store.add_duplicate(key(in_shard(5)), duplicate);
+        let stall = start_stall(&store, |store, wait| {
+            let _turn = store.shared.turns.wait_for([&key(in_shard(5))]);
+            wait();
+        });
+        let release = async {
+            while store.shared.turns.begin_empty().try_add(&key(in_shard(4))) {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+            end_stall(&stall);
+        };
+        let make_room = async {
+            if is_copy {
+                assert!(store.admit(cost(LENGTH) as u64, Priority::EvictDuplicates).await);
+            } else {
+                put(&store, in_shard(6), LENGTH).await;
+            }
+        };
+        let both = async { tokio::join!(make_room, release) };
+        tokio::time::timeout(DEADLINE, both).await.unwrap();
+        assert_eq!(store.locate(&key(in_shard(5))), None);
+        assert!(store.locate(&key(in_shard(9))).is_some());
+    }
+}
+
 /// The locks that a hit from disk, one from memory, and the opening of an object take.
 fn list_locks_of_hits(store: &Store, number: u64) -> [Vec<TakenLock>; 3] {
     let key = key(number);
