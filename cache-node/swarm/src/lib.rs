@@ -11,7 +11,7 @@
 //! | `server` | serves peers |
 //! | `lane` | chunks in our own frames, if both sides support them |
 //! | `slots`, `upload_limit` | limit the number and the rate of uploads |
-//! | `limits` | PURE: how many lanes and uploads the machine allows |
+//! | `limits` | how many lanes and uploads the machine allows |
 //! | `follow`, `availability` | the event streams between the members of a swarm |
 //! | `message_memory` | the memory for bodies inside messages |
 //! | `produce` | streams that are written as ordinary code |

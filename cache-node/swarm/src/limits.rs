@@ -1,13 +1,24 @@
-//! PURE. The limits on a node's lanes and uploads. Each grows with the cores, as far as a share of the
-//! budget for memory has room for it. A small machine has the lower bounds.
+//! The limits on a node's lanes and uploads. Each grows with the cores, as far as a share of the
+//! budget for memory and of the open files has room for it. A small machine has the lower bounds.
 
 use std::sync::LazyLock;
 
+use rustix::process::{Resource, getrlimit};
+use shoal_base::membership::Member;
 use shoal_base::memory::MemoryBudget;
 
 const KIB: u64 = 1024;
 /// What one limit allows may take the budget divided by this number.
 const BUDGET_DIVISOR: u64 = 8;
+
+/// Likewise for the limit of open files, which clients need too.
+const FILES_DIVISOR: u64 = 32;
+
+/// Whether a member accepts only 1,024 lanes of both kinds together, as releases up to 0.4 do.
+pub(crate) fn has_fixed_limits(member: &Member) -> bool {
+    let is_release = |release: &&str| member.version.starts_with(release);
+    member.version.is_empty() || ["0.1.", "0.2.", "0.3.", "0.4."].iter().any(is_release)
+}
 
 /// How a limit grows.
 #[derive(Clone, Copy, Debug)]
@@ -44,13 +55,15 @@ impl PeerLimit {
     pub(crate) fn current(self, budget: &MemoryBudget) -> usize {
         static CORES: LazyLock<usize> =
             LazyLock::new(|| std::thread::available_parallelism().map_or(1, usize::from));
-        self.compute(*CORES, budget.capacity_bytes())
+        static FILES: LazyLock<u64> =
+            LazyLock::new(|| getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX));
+        self.compute(*CORES, budget.capacity_bytes(), *FILES)
     }
 
-    fn compute(self, cores: usize, budget_bytes: u64) -> usize {
-        let by_memory = usize::try_from(budget_bytes / BUDGET_DIVISOR / self.bytes);
+    fn compute(self, cores: usize, budget_bytes: u64, files: u64) -> usize {
+        let by_room = (budget_bytes / BUDGET_DIVISOR / self.bytes).min(files / FILES_DIVISOR);
         let by_cores = cores.div_ceil(2).saturating_mul(self.per_pair);
-        by_cores.min(by_memory.unwrap_or(usize::MAX)).clamp(self.least, self.most)
+        by_cores.min(usize::try_from(by_room).unwrap_or(usize::MAX)).clamp(self.least, self.most)
     }
 }
 
@@ -91,9 +104,10 @@ mod tests {
             (64, 1_024, [64, 256, 16, 1_024, 1_024]),
             (256, 1 << 20, [128, 2_048, 16, 1_024, 4_096]),
         ] {
-            let computed = limits.map(|limit| limit.compute(cores, budget_mib * MIB));
+            let computed = limits.map(|limit| limit.compute(cores, budget_mib * MIB, 1 << 20));
             assert_eq!(computed, expected, "{cores} cores, {budget_mib} MiB");
         }
+        assert_eq!(OBJECT_LANES.compute(64, 8_192 * MIB, 32_768), 1_024, "few open files");
     }
 
     /// Opens lanes to each member in turn for as long as that is allowed.

@@ -20,7 +20,7 @@ use tokio::sync::watch;
 
 use super::server::LANE_IDLE_MAX;
 use super::{MESSAGE_BYTES_MAX, SmallObject, read_message, write_message};
-use crate::limits::{OBJECT_LANES, OBJECT_LANES_PER_MEMBER, ObjectLaneCounts};
+use crate::limits::{OBJECT_LANES, OBJECT_LANES_PER_MEMBER, ObjectLaneCounts, has_fixed_limits};
 use crate::skew::Skew;
 use crate::{MessageMemory, Peers};
 
@@ -274,15 +274,11 @@ impl ExchangeClient {
         if let Some((_, lane)) = idle {
             return Some(LaneGrant::Idle(lane));
         }
-        let view = self.view.borrow();
-        let members = view.members.len();
-        let has_same_version = view.member(self.me).is_some_and(|me| me.version == node.version);
-        drop(view);
-        // Release 0.4 accepts 1,024 lanes of both kinds, so all its callers together take at most half.
-        let to_member_max = if has_same_version {
-            OBJECT_LANES_PER_MEMBER.current(&self.budget)
-        } else {
+        let members = self.view.borrow().members.len();
+        let to_member_max = if has_fixed_limits(node) {
             OBJECT_LANES_PER_MEMBER.least.min(OBJECT_LANES.least / members.max(1))
+        } else {
+            OBJECT_LANES_PER_MEMBER.current(&self.budget)
         };
         let mut nodes = self.nodes.lock();
         let lanes = nodes.entry(node.id).or_default();

@@ -32,7 +32,7 @@ use tokio::sync::mpsc;
 
 use super::frame::{BadFrame, FrameKind, HEADER_BYTES, Header, LaneRefusal};
 use super::{IDLE, lane_span, send};
-use crate::limits::CHUNK_LANES_PER_MEMBER;
+use crate::limits::{CHUNK_LANES_PER_MEMBER, has_fixed_limits};
 
 /// How long a member without lanes is called by gRPC only, in seconds.
 const GRPC_ONLY_S: u64 = 60;
@@ -152,7 +152,12 @@ impl Lanes {
         let best = free
             .or_else(|| state.open.iter().min_by_key(|lane| lane.count_expected_chunks()))
             .cloned();
-        if free.is_some() || state.open.len() >= CHUNK_LANES_PER_MEMBER.current(&self.budget) {
+        let lanes_max = if has_fixed_limits(peer) {
+            CHUNK_LANES_PER_MEMBER.least
+        } else {
+            CHUNK_LANES_PER_MEMBER.current(&self.budget)
+        };
+        if free.is_some() || state.open.len() >= lanes_max {
             return Ok(best);
         }
         let end = match self.calling.connect(&peer.cluster_address, &peer.name).await {
