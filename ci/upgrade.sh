@@ -14,4 +14,5 @@ export UPGRADE_FROM
 cargo build --workspace --locked --bins --test processes
 filters=(faults::upgrade::)
 [[ $("$UPGRADE_FROM" --version) == *" 0.1."* ]] || filters+=(--skip release_0_1)
+[[ $("$UPGRADE_FROM" --version) != *" 0.4."* ]] || filters+=(regions::earlier_release::)
 cargo test --workspace --locked --test processes -- --ignored --nocapture "${filters[@]}"

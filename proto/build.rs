@@ -2,7 +2,7 @@
 
 use std::error::Error;
 
-const FILES: [&str; 11] = [
+const FILES: [&str; 12] = [
     "shoal/v1/witnesses.proto",
     "shoal/v1/history.proto",
     "shoal/v1/common.proto",
@@ -13,6 +13,7 @@ const FILES: [&str; 11] = [
     "shoal/v1/budget.proto",
     "shoal/v1/pins.proto",
     "shoal/v1/purges.proto",
+    "shoal/v1/regions.proto",
     "shoal/v1/listing.proto",
 ];
 

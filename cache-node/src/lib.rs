@@ -10,7 +10,7 @@
 //! |---|---|
 //! | [`cli`] | the commands |
 //! | [`node`] | builds, starts and stops a member |
-//! | `purges`, `prefetch` | remove content; fetch it in advance |
+//! | `purges`, `regions`, `prefetch` | remove content; follow the purges of parents; fetch content in advance |
 //! | `pins`, `listing`, `drain` | keep content; list it; hand it off before the node stops |
 //! | `content`, `sites` | resolve URLs and names; maintain the served sites |
 //! | `calls`, `copies`, `site_monitor` | calls about the tier; copies on other nodes; each site's traffic |
@@ -31,5 +31,6 @@ mod listing;
 mod pins;
 mod prefetch;
 mod purges;
+mod regions;
 mod site_monitor;
 mod sites;

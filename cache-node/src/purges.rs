@@ -1,6 +1,5 @@
-//! The control call for purges, and the tokens that may purge at the edge. It resolves the targets,
-//! checks the caller's scopes, and waits until the tier reports that no node serves the objects any
-//! more.
+//! The control call for purges. It resolves the targets, checks the caller's scopes, and waits until
+//! no node and no region serves the objects any more.
 //!
 //! Invariants: a call is checked completely before anything is purged. Purged URLs, prefixes and
 //! tags are never logged.
@@ -13,7 +12,6 @@ use futures::StreamExt;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use shoal_base::clock;
-use shoal_base::current::Current;
 use shoal_http::keys::label::{self, TAG_BYTES_MAX};
 use shoal_http::keys::purge_target::{check_url, read_tag};
 use shoal_http::keys::resolved_url::{self, ResolvedUrl};
@@ -24,11 +22,11 @@ use shoal_http::names::{
 };
 use shoal_objects::{AcceptedPurge, PurgeCoverage, Purges};
 use shoal_proto::limits::FENCES_MAX;
-use shoal_server::TokenPurges;
+use shoal_server::regions::PurgeNotice;
 use shoal_swarm::Sealer;
 use shoal_tier::directory::Matcher;
 
-use crate::admin::tokens::{SECRET_BYTES_MAX, Target, Tokens, Verb};
+use crate::admin::tokens::{Target, Verb};
 use crate::admin::{ControlCall, ControlError};
 use crate::calls::{self, CallResult, check_count};
 use crate::content::names::bind_login;
@@ -135,7 +133,7 @@ impl PlannedPurge {
     ) -> (AcceptedPurge, PurgeDescription) {
         let Self { site, by, covered, invalid } = self;
         let reports_found = by == "url"
-            && matches!(&covered, PurgeCoverage::Keys(site, _) if site.key.depends_only_on_url());
+            && matches!(&covered, PurgeCoverage::Keys(site, _) if site.key.depends_only_on_url() && site.regions.is_empty());
         let hash = log_hash(&covered);
         let description = PurgeDescription { site, by, target, hash, invalid, soft, reports_found };
         (AcceptedPurge::new(purges, covered, soft), description)
@@ -342,31 +340,36 @@ impl ContentCalls {
         let event = self.history.begin_purge(caller, by, soft, &site, &target).await;
         let begun = clock::monotonic();
         let done = purge.run().await;
+        let notice = PurgeNotice { site: &site, matcher: by, target: &target, soft };
+        let reach = match &done {
+            Ok(purged) => Some(self.regions.complete_purge(notice, purged.position).await),
+            Err(_) => None,
+        };
         let took_ms = millis(clock::since(begun));
-        event.finish(done.is_ok()).await;
-        let purged = match done {
+        event.finish_purge(reach.as_ref()).await;
+        let reach = reach.unwrap_or_default();
+        let mut report = json!(reach);
+        (report["matcher"], report["site"], report["took_ms"]) =
+            (json!(by), json!(site), json!(took_ms));
+        let purged = match reach.failure.map_or(done, Err) {
             Ok(done) => done,
             Err(error) => {
                 tracing::warn!(caller, site, by, hash, soft, took_ms, %error, "a purge failed");
-                let error = ControlError::from(error);
-                return json!({ "matcher": by, "site": site, "took_ms": took_ms, "error": error });
+                report["error"] = json!(ControlError::from(error));
+                return report;
             }
         };
         let position = purged.position;
         let nodes = purged.nodes_acknowledged;
         let expired = purged.nodes_expired;
         tracing::info!(caller, site, by, hash, soft, position, nodes, expired, took_ms, "purged");
-        json!({
-            "matcher": by,
-            "site": site,
-            "found": reports_found.then_some(purged.found),
-            "invalid": invalid,
-            "position": position,
-            "nodes_acknowledged": nodes,
-            "nodes_expired": expired,
-            "pins": self.describe_pins(&purged.pins, call).await,
-            "took_ms": took_ms,
-        })
+        report["found"] = json!(reports_found.then_some(purged.found));
+        report["invalid"] = json!(invalid);
+        report["position"] = json!(position);
+        report["nodes_acknowledged"] = json!(nodes);
+        report["nodes_expired"] = json!(expired);
+        report["pins"] = json!(self.describe_pins(&purged.pins, call).await);
+        report
     }
 
     /// The ids of pins, with their names if the caller may list pins.
@@ -427,19 +430,6 @@ fn list_tags(text: &str) -> Result<BTreeSet<&str>, ControlError> {
     }
     tags.insert(text);
     Ok(tags)
-}
-
-/// Builds the edge's purge check: a token may purge at the edge whatever it may purge through the
-/// control call.
-pub(crate) fn token_purges(tokens: Arc<Current<Tokens>>) -> TokenPurges {
-    TokenPurges::new(move |secret, site, path| {
-        let caller = tokens.get().caller(secret)?;
-        if secret.len() > SECRET_BYTES_MAX {
-            return None;
-        }
-        let is_allowed = caller.allows(Verb::Purge, Target::Path(site, path));
-        is_allowed.then_some(caller.name)
-    })
 }
 
 fn millis(took: Duration) -> f64 {

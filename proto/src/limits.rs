@@ -84,6 +84,19 @@ pub const FENCES_MAX: usize = 8_192;
 /// Most pages of missed fences before a welcome or a vote.
 pub const FENCE_PAGES_MAX: usize = 2 * FENCES_KEPT_MAX / FENCES_MAX;
 
+/// Most regions of a site.
+pub const REGIONS_MAX: usize = 32;
+/// Most fences in one response to a region. A region that lacks more purges its site.
+pub const FEED_FENCES_MAX: usize = 2 * FENCES_MAX;
+/// How long a parent holds a region's request while there is no new fence, in milliseconds.
+pub const FEED_HOLD_MS: u64 = 4_000;
+/// Longest cursor of a feed, and longest id of its follower, in bytes.
+pub const FEED_TEXT_BYTES_MAX: usize = 256;
+/// Longest wait of a purge for regions, in milliseconds. It outlasts a session lease there.
+pub const REGIONS_WAIT_MS: u32 = 12_000;
+/// A region that has lacked a fence or been silent for this many milliseconds is behind.
+pub const REGION_BEHIND_MS: u64 = 15_000;
+
 /// Maximum number of sites of a cluster.
 pub const SITES_MAX: usize = 256;
 /// Longest definition of one site, in bytes.

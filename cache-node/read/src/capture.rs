@@ -17,7 +17,7 @@ use shoal_base::heap::on_heap;
 use shoal_http::caching::directives::ResponseDirectives;
 use shoal_http::caching::vary;
 use shoal_http::keys::key::keys_of_all_versions;
-use shoal_http::keys::label;
+use shoal_http::keys::{label, parent_labels};
 use shoal_http::message::hop::{self, HeaderLookup};
 use shoal_http::message::{digest, resume};
 use shoal_http::names::{CallerLogin, NamedRequest, RequestRole, is_outdated_entry};
@@ -177,6 +177,12 @@ impl PinCapturer {
             head.labels =
                 responses::merge_labels(self.build_target_labels(&request, target), &head.labels);
         }
+        if request.site.parent_token.is_some()
+            && (named.source.is_some() || named.branch_target.is_some())
+        {
+            // The parent has labelled another URL than the pinned one.
+            parent_labels::add_unlabelled(&mut head.labels, &self.secret, request.site.name());
+        }
         request.site.stamp_pinned(&mut head.headers);
         let headers = PinHeader { body }.add_to(&request.site, head.headers, is_document);
         let lookup = lookup_key(&self.secret, &request);
@@ -308,7 +314,7 @@ impl PinCapturer {
                     chunk_size: chunk_size_for(response.length),
                     freshness: Freshness::default(),
                     fence_position: 0,
-                    labels: Labels::default(),
+                    labels: label::hash_tags(&self.secret, site.name(), (&response.headers, &[])),
                 };
                 CapturedResponse { head, body: response.body, is_document: true }
             }

@@ -19,6 +19,8 @@ use shoal_swarm::Sealer;
 use shoal_tier::history_journal::HistoryJournal;
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 
+use crate::regions::{PurgeReach, WebhookResult};
+
 /// Most events that wait for the tier.
 const QUEUE_MAX: usize = 4_096;
 /// How long a call waits until its event is committed.
@@ -205,6 +207,16 @@ impl PendingEvent<'_> {
         if let Some(event) = self.event.as_deref_mut() {
             change(event);
         }
+    }
+
+    /// Records a purge with its result; `reach` is `None` if it has failed in this cluster.
+    pub async fn finish_purge(mut self, reach: Option<&PurgeReach>) {
+        if let Some((event, reach)) = self.event.as_deref_mut().zip(reach) {
+            event.regions_confirmed.clone_from(&reach.regions_confirmed);
+            event.regions_missing.clone_from(&reach.regions_missing);
+            event.webhook_failed = reach.webhook == Some(WebhookResult::Failed);
+        }
+        self.finish(reach.is_some_and(|it| it.failure.is_none())).await;
     }
 
     /// Records the call with its result.

@@ -36,6 +36,7 @@
 //! | `overload` | makes requests take turns when the node lacks CPU time |
 //! | [`signed_url`] | creates and verifies the signatures of URLs |
 //! | [`history`] | sends purges and changes to the cluster's history |
+//! | [`regions`] | makes purges reach child clusters and webhooks |
 
 // The futures of the read path are nested deeply.
 #![recursion_limit = "256"]
@@ -46,6 +47,7 @@ mod handlers;
 pub mod history;
 mod overload;
 mod pipeline;
+pub mod regions;
 mod request;
 mod response;
 pub mod signed_url;
@@ -138,6 +140,8 @@ pub struct Edge {
     pub token_purges: Option<TokenPurges>,
     /// Records who purges what.
     pub history: Option<Arc<history::HistoryWriter>>,
+    /// Makes purges reach child clusters and webhooks.
+    pub regions: Option<Arc<regions::Regions>>,
     /// Tells load balancers whether clients are served.
     pub health: Option<HealthCheck>,
     /// Receives the requests of sites with `record_names`.
@@ -183,6 +187,7 @@ impl Edge {
             access: None,
             token_purges: None,
             history: None,
+            regions: None,
             health: None,
             names: Arc::default(),
             chain_id: read_path.origin.chain_id(),

@@ -20,8 +20,8 @@ use shoal_base::clock;
 use shoal_base::metrics::{OverloadCause, ResponseSource};
 use shoal_base::trace::{self, Trace};
 use shoal_http::caching::{downstream, serve, web_files};
-use shoal_http::message::chain;
 use shoal_http::message::hop::{self, HeaderLookup};
+use shoal_http::message::{chain, feed};
 use shoal_http::rewrite::campaigns;
 use shoal_http::upstream::{denials, ollama};
 use shoal_objects::{Fetched, Want};
@@ -29,8 +29,8 @@ use shoal_upstream::append_member;
 
 use super::Edge;
 use super::handlers::{
-    aborted_downloads, earlier_releases, health, hit, pass, purge, recorded, stalled_bodies,
-    tunnel, uncached,
+    aborted_downloads, earlier_releases, health, hit, pass, purge, recorded, regions,
+    stalled_bodies, tunnel, uncached,
 };
 use super::request::admission::{self, Refusal};
 use super::request::client_request::ClientRequest;
@@ -94,6 +94,12 @@ fn route_and_answer(
             return finisher.finish_now(edge, &request, reply);
         }
     };
+    if feed::is_feed(&settled.target) {
+        let (edge, settled) = (Arc::clone(edge), settled.into_owned());
+        return Either::Right(Box::pin(async move {
+            finisher.finish(&edge, regions::serve_feed(&edge, &settled).await)
+        }));
+    }
     let is_purge = admission::is_edge_purge(&settled.site, &settled.method);
     if edge.signing_keys.is_outdated(&settled.site) && !waits.signing_keys && !is_purge {
         let site = Arc::clone(&settled.site);
@@ -369,9 +375,11 @@ async fn answer(
     let has_false_lifetime = status < StatusCode::BAD_REQUEST
         && web_files::is_stand_in(&request.site, &request.target, status.as_u16(), headers)
         && web_files::has_browser_lifetime(&request.site);
-    if has_false_lifetime || (reply.stale.is_some() && request.policy.digest.is_none()) {
+    let is_stale = reply.stale.is_some() && request.policy.digest.is_none();
+    if has_false_lifetime || is_stale {
         downstream::mark_stale(&request.site, reply.response.headers_mut());
     }
+    regions::describe_for_child(edge, request, is_stale, &mut reply);
     if status == StatusCode::OK
         && let Some(location) = ollama::locate_blob(&request.target, &request.headers)
     {
@@ -446,17 +454,22 @@ async fn look_up(
     let miss_gate = edge.limiter.create_gate(request);
     fetch.miss_gate.clone_from(&miss_gate);
     let key = fetch.key;
+    let labels = regions::RegionLabels::from_request(edge, request, &fetch);
     let fetched = request.relay_interims(read(edge, fetch)).await;
     let settled = edge.limiter.settle_gate(request, miss_gate.as_deref(), fetched.as_ref().ok());
     if let Err(refusal) = settled {
         return refusal.into_reply(site, &edge.metrics);
     }
     let notes = uncached::record_lookup(edge, request, key, &fetched);
-    let reply = match fetched {
+    let labels = labels.and_then(|it| it.add_response(edge, request, fetched.as_ref().ok()?));
+    let mut reply = match fetched {
         Ok(fetched) if site.record_names => recorded::respond(edge, request, fetched, forwarded),
         Ok(fetched) => respond::fetched(request, fetched, forwarded),
         Err(error) => Reply::failed(site, &error, forwarded),
     };
+    if let Some(labels) = labels {
+        reply.response.extensions_mut().insert(labels);
+    }
     let reply = notes.add_to(reply);
     if policy.client_has_fallback {
         return stalled_bodies::watch(reply, &edge.read_path.origin.slow, site, key);

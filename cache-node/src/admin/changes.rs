@@ -32,6 +32,15 @@ pub struct ListedChange {
     pub target: Option<String>,
     /// `ok`, `failed` (it may still have taken effect), or `unknown` if the caller left.
     pub result: String,
+    /// The regions that have confirmed a purge.
+    #[serde(default)]
+    pub regions_confirmed: Vec<String>,
+    /// The regions that had not confirmed it when it failed.
+    #[serde(default)]
+    pub regions_missing: Vec<String>,
+    /// Whether the purge has failed only because of its webhook.
+    #[serde(default)]
+    pub webhook_failed: bool,
     /// The site's revision before its change, if it existed.
     pub previous_revision: Option<String>,
     /// The site's revision after its change, unless it was deleted.

@@ -8,6 +8,7 @@ use shoal_base::health::{ClusterHealth, HealthFinding, ObservedMember, format_na
 use shoal_base::health::{PurgeObstacle, describe_failing_purges};
 
 use super::pins::PinCounts;
+use super::regions::judge_regions;
 use super::{ClusterReport, MemberReport, MemberStatus};
 
 /// Smallest clock skew that is reported, in milliseconds.
@@ -33,6 +34,7 @@ pub(crate) fn judge_report(report: &ClusterReport) -> ClusterHealth {
     }));
     further.extend(judge_clocks(members));
     further.extend(judge_pins(report.pins.unwrap_or_default()));
+    further.extend(judge_regions(&report.regions, &report.parents));
     let of_sites = report.sites.iter().flat_map(|site| &site.findings);
     further.extend(of_sites.take(FINDINGS_PER_KIND_MAX).map(|it| it.finding.clone()));
     let observed: Vec<_> = members.iter().map(observe_member).collect();

@@ -45,6 +45,7 @@ mod page;
 mod partitions;
 pub mod pins;
 pub mod prefetches;
+pub mod regions;
 pub(crate) mod report;
 pub mod site_findings;
 pub mod sites;

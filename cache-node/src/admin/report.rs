@@ -10,6 +10,7 @@ use shoal_base::health::{ClusterHealth, NO_QUORUM};
 use super::health::judge_report;
 use super::partitions::{find_newer, find_purge_blockers, is_disconnected};
 use super::pins::PinCounts;
+use super::regions::{self, ParentStatus, RegionStatus};
 use super::sites::{SiteSummary, TrafficCounts, TrafficSummary, offload_percent, summarize_sites};
 use super::status::{
     DrainStatus, Figures, Hits, LogDiskStatus, MemberStatus, ModeStatus, SelectionStatus,
@@ -51,6 +52,10 @@ pub struct ClusterReport {
     pub sites: Vec<SiteSummary>,
     /// The number of pins in each state; null without pins.
     pub pins: Option<PinCounts>,
+    /// The clusters that follow the purges of sites.
+    pub regions: Vec<RegionStatus>,
+    /// The sites that follow the purges of another cluster.
+    pub parents: Vec<ParentStatus>,
     /// The newest 50 important log messages of all members that answered, newest first.
     pub events: Vec<MemberEvent>,
 }
@@ -184,6 +189,10 @@ impl ClusterReport {
             totals: Totals::from_figures(figures).with_sites(&sites),
             sites,
             pins: answers.iter().filter(|it| it.leader.is_some()).find_map(|it| it.pins),
+            regions: regions::merge(answers.iter().flat_map(|it| &it.regions), |it| {
+                (&it.site, &it.name)
+            }),
+            parents: regions::merge(answers.iter().flat_map(|it| &it.parents), |it| &it.site),
             events: merge_events(answers),
         };
         Self { health: judge_report(&report), ..report }

@@ -12,6 +12,7 @@ use shoal_base::metrics::{PerSource, ResponseSource};
 use shoal_tier::supernode::raft::DiskHealth;
 
 use super::pins::PinCounts;
+use super::regions::{ParentStatus, RegionStatus};
 use super::sites::SiteFigures;
 use super::waits::Waits;
 
@@ -63,6 +64,12 @@ pub struct StatusDocument {
     /// The cluster's pins; `None` for super-nodes, and without pins.
     #[serde(default)]
     pub pins: Option<PinCounts>,
+    /// The regions of the sites for which this node reports them.
+    #[serde(default)]
+    pub regions: Vec<RegionStatus>,
+    /// The parents that this node follows for its cluster.
+    #[serde(default)]
+    pub parents: Vec<ParentStatus>,
     /// The disk with the Raft log; `None` if no super-node runs in this process.
     #[serde(default)]
     pub log_disk: Option<LogDiskStatus>,

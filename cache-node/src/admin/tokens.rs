@@ -8,6 +8,7 @@ use std::str::FromStr;
 
 use sha2::{Digest, Sha256};
 use shoal_base::text::suggest::nearest;
+use shoal_http::message::chain::{RegionProof, derive_region_proof};
 
 /// Shortest secret in bytes: 128 bits in hexadecimal.
 pub const SECRET_BYTES_MIN: usize = 32;
@@ -38,11 +39,13 @@ pub enum Verb {
     /// Reads of information that is not secret within the organisation, such as the list of
     /// members.
     Read,
+    /// Following a site's purges as one of its regions; can be limited to one site.
+    Follow,
 }
 
 impl Verb {
     /// All verbs with their names in scopes, in declaration order.
-    const ALL: [(Self, &'static str); 8] = [
+    const ALL: [(Self, &'static str); 9] = [
         (Self::Purge, "purge"),
         (Self::Members, "members"),
         (Self::Verify, "verify"),
@@ -51,6 +54,7 @@ impl Verb {
         (Self::Sites, "sites"),
         (Self::Prefetch, "prefetch"),
         (Self::Read, "read"),
+        (Self::Follow, "follow"),
     ];
 
     /// Name in scopes.
@@ -122,15 +126,17 @@ impl FromStr for TokenScope {
                 "expected \"{word}:site=NAME\" or \"{word}:site=NAME:prefix=/PATH/\"; the prefix \
                  begins and ends with '/'"
             ),
-            Verb::Sites => format!("expected \"{word}:site=NAME\""),
+            Verb::Sites | Verb::Follow => format!("expected \"{word}:site=NAME\""),
             _ => {
-                let can = "only \"purge\", \"sites\" and \"prefetch\" can be limited to a site";
+                let can = "only \"purge\", \"sites\", \"prefetch\" and \"follow\" can be limited to a site";
                 return Err(format!("expected no limit: {can}"));
             }
         };
         let site = limits.strip_prefix("site=").unwrap_or_default();
         let (site, prefix) = match site.split_once(":prefix=") {
-            Some((site, prefix)) if verb != Verb::Sites => (site, Some(prefix.to_owned())),
+            Some((site, prefix)) if matches!(verb, Verb::Purge | Verb::Prefetch) => {
+                (site, Some(prefix.to_owned()))
+            }
             _ => (site, None),
         };
         let is_prefix = |prefix: &String| prefix.starts_with('/') && prefix.ends_with('/');
@@ -230,6 +236,12 @@ impl Tokens {
             }
         }
         found.cloned()
+    }
+
+    /// The token whose secret a region has proved to know.
+    pub fn find_by_proof(&self, proof: RegionProof) -> Option<Token> {
+        let is_proved = |token: &&Token| derive_region_proof(token.secret.0.as_bytes()) == proof;
+        self.0.iter().filter(is_proved).fold(None, |_, token| Some(token)).cloned()
     }
 }
 

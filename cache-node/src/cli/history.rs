@@ -88,7 +88,7 @@ fn format_list(list: &HistoryList) -> String {
         ("action", &|entry| entry.action.clone()),
         ("result", &|entry| entry.result.clone()),
         ("subject", &|entry| entry.subject.clone()),
-        ("what", &format_target),
+        ("what", &|entry| format_target(entry) + &format_reach(entry)),
     ];
     let more = list.has_more.then(|| format!("\nolder entries: add --before {}\n", oldest.number));
     format_table(&list.entries, columns) + &more.unwrap_or_default()
@@ -103,6 +103,20 @@ fn format_target(entry: &ListedChange) -> String {
         (None, None, Some(target)) => target.replace(char::is_control, "\u{fffd}"),
         (None, None, None) => "(encrypted)".to_owned(),
     }
+}
+
+/// What became of a purge outside this cluster; empty if there is nothing.
+fn format_reach(entry: &ListedChange) -> String {
+    let list = |title: &str, names: &[String]| {
+        (!names.is_empty()).then(|| format!("{title} {}", names.join(", ")))
+    };
+    let parts = [
+        list("confirmed by", &entry.regions_confirmed),
+        list("not by", &entry.regions_missing),
+        entry.webhook_failed.then(|| "the webhook failed".to_owned()),
+    ];
+    let parts: Vec<_> = parts.into_iter().flatten().collect();
+    if parts.is_empty() { String::new() } else { format!(" ({})", parts.join("; ")) }
 }
 
 fn format_verdict(verdict: &HistoryVerdict) -> String {

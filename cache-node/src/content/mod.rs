@@ -29,6 +29,7 @@ use shoal_objects::copies::CopySender;
 use shoal_proto::ObjectKey;
 use shoal_read::{NodeClient, Prefetcher};
 use shoal_server::history::HistoryWriter;
+use shoal_server::regions::Regions;
 use shoal_store::{Store, StoredObject};
 use shoal_swarm::Peers;
 use shoal_tier::directory::Directory;
@@ -51,6 +52,7 @@ pub(crate) struct ContentCalls {
     pub(crate) secret: ClusterSecret,
     pub(crate) store: Arc<Store>,
     pub(crate) purges: Arc<Purges>,
+    pub(crate) regions: Arc<Regions>,
     pub(crate) copies: Arc<CopySender>,
     pub(crate) client: NodeClient,
     pub(crate) prefetcher: Prefetcher,

@@ -25,10 +25,10 @@ use super::auto::AutoRole;
 use super::figures::NodeCounters;
 use super::groups::{TaskGroups, any_group_stopped, stop_group};
 use super::memory_budget::BudgetKeeper;
-use super::read_path::{build_origin_client, start_read_path};
+use super::read_path::{build_origin_client, start_envoy, start_read_path};
 use super::routes::{self, CacheNodeCalls};
 use super::upkeep::keep_copies;
-use super::{NodeError, RunningMember, certificates, disk, miss_curve, mode, ready};
+use super::{NodeError, RunningMember, certificates, disk, edge_tokens, miss_curve, mode, ready};
 use crate::calls::may_stop::MayStopCall;
 use crate::calls::members::MemberCalls;
 use crate::calls::tier::{TierAccess, TierCalls};
@@ -41,7 +41,7 @@ use crate::listing::ListingService;
 use crate::pins::{PinCalls, PinKeeper, PinKeeperSetup};
 use crate::prefetch::requested::PREFETCH_QUEUE_MAX;
 use crate::prefetch::{PrefetchCalls, PrefetchJobs};
-use crate::purges;
+use crate::regions::Envoy;
 use crate::sites::SiteKeeper;
 
 /// How long the edge may take to end, after the time that `edge.finish_within` gives to requests.
@@ -65,6 +65,7 @@ struct CacheNode {
     edge: Arc<Edge>,
     drain: DrainHandle,
     pins: Arc<PinKeeper>,
+    envoy: Arc<Envoy>,
 }
 
 /// Runs a caching node until `stop`. Other members connect to `cluster`, clients to
@@ -188,7 +189,9 @@ impl CacheNode {
         };
         let (read_path, upkeep) =
             start_read_path(setup, origin, sites.current(), copies, prefetch_jobs);
-        let edge = open_edge(running, cache, &sites, &read_path, &counters, session).await?;
+        let envoy = start_envoy(running, cache, &directory, &read_path, sites.current(), session)?;
+        let mut edge = open_edge(running, cache, &sites, &read_path, &counters, session).await?;
+        edge.regions = Some(envoy.regions.clone());
         let pins = start_pins(running, cache, store, &directory, &read_path, &upkeep, session)?;
         let sender = upkeep.copies().clone();
         let handoff = HandoffRunner::new(store.clone(), directory.clone(), sender);
@@ -206,6 +209,7 @@ impl CacheNode {
             edge,
             drain,
             pins,
+            envoy,
         };
         Ok((node, service))
     }
@@ -223,7 +227,7 @@ impl CacheNode {
         let counters = self.counters.clone();
         let drain = self.drain.status();
         let auto = self.auto.clone();
-        let pins = self.pins.clone();
+        let (pins, envoy) = (self.pins.clone(), self.envoy.clone());
         running.set_status(move |base| {
             let view = directory.view();
             let mut document = base.with_view(&view, directory.has_session_lease());
@@ -234,6 +238,7 @@ impl CacheNode {
             document.knows_all_purges = Some(directory.knows_all_purges());
             document.overload_causes = counters.origin.overload_refusals.list_recent(unix_ms());
             document.pins = pins.counts();
+            (document.regions, document.parents) = envoy.report();
             let refusal = directory.refusals().borrow().clone();
             document.mode = mode.borrow().clone().map(|mode| mode.with_refusal(&refusal));
             auto.iter().for_each(|auto| auto.add_status(&mut document, &view));
@@ -246,6 +251,7 @@ impl CacheNode {
             secret: cache.secret.clone(),
             store: store.clone(),
             purges: self.read_path.engine.purges.clone(),
+            regions: self.envoy.regions.clone(),
             copies: self.upkeep.copies().clone(),
             client: self.read_path.node_client.clone(),
             prefetcher: self.read_path.prefetcher.clone(),
@@ -468,7 +474,7 @@ async fn open_edge(
     let health = cache.edge.health_path.clone();
     let health = health.map(|path| HealthCheck::new(path, move || ready.borrow().ready));
     let mut edge = Edge::new(config, sites.current(), secret, read_path.clone(), metrics);
-    edge.token_purges = Some(purges::token_purges(running.tokens.clone()));
+    edge.token_purges = Some(edge_tokens::token_purges(running.tokens.clone()));
     edge.health = health;
     edge.history = Some(running.history.clone());
     edge.names = read_path.names.clone();

@@ -26,6 +26,7 @@ mod cache;
 mod capability;
 mod certificates;
 mod disk;
+mod edge_tokens;
 mod figures;
 mod groups;
 mod memory_budget;

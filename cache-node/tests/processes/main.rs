@@ -84,6 +84,7 @@ mod received_purges;
 mod recipes;
 mod redirects;
 mod refusals;
+mod regions;
 mod registries;
 mod registry_clients;
 mod restarts;

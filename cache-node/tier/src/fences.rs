@@ -40,6 +40,19 @@ pub enum Matcher {
     Deployment(String, u64),
 }
 
+impl Matcher {
+    /// The site that it names. A key names none.
+    pub fn site(&self) -> Option<&str> {
+        match self {
+            Self::Key(_) => None,
+            Self::Site(site)
+            | Self::Prefix(site, _)
+            | Self::Tag(site, _)
+            | Self::Deployment(site, _) => Some(site),
+        }
+    }
+}
+
 /// A matcher, and whether its fence is soft.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FenceRule {

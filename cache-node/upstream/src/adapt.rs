@@ -28,7 +28,7 @@ use shoal_http::upstream::{AdaptedRequest, ProbeMethod, packages};
 use shoal_http::uri::resource::ResourceKind;
 use shoal_message::{OriginError, OriginResponse};
 
-use super::{OriginClient, OriginRequest, OriginResult, Result};
+use super::{OriginClient, OriginRequest, OriginResult, Result, regions};
 
 impl OriginClient {
     /// Sends a request like [`OriginClient::send`], and applies its policy. With `follows`,
@@ -60,6 +60,7 @@ impl OriginClient {
         let accepted = request.headers.get(ACCEPT_ENCODING).cloned();
         let requested_tag = request.headers.get(IF_NONE_MATCH).cloned();
         let document_type = packages::document_type(site, &request.target);
+        let is_other_url = regions::is_outside_key(site, &request.target);
         let mut response = match policy.is_optional.then(|| self.slow.wait_limit(site)).flatten() {
             Some(limit) => Box::pin(self.exchange_within(site, request, limit)).await?,
             None => self.exchange(site, request, follows).await?,
@@ -76,6 +77,7 @@ impl OriginClient {
         if let Some(request) = for_pages {
             response = Box::pin(self.substitute_page(site, request, response)).await?;
         }
+        regions::complete_labels(site, is_other_url, &mut response.headers);
         if follows {
             // A `304` and a range do not show the whole response's length.
             if response.status == StatusCode::OK || response.headers.contains_key(CONTENT_ENCODING)

@@ -22,6 +22,7 @@
 //! | `adapt` | applies a request's policy |
 //! | `gzip` | decodes documents whose links are rewritten |
 //! | `upgrade` | connections that switch to another protocol |
+//! | `regions` | labels and purges from a site's parent, and its webhook |
 //! | `pools` | the connections for each set of TLS settings |
 //! | `login` | a site's own credentials |
 //! | `routing` | selects the origin for a request, and follows redirects |
@@ -39,6 +40,7 @@ mod login;
 mod message;
 mod pages;
 mod pools;
+mod regions;
 mod routing;
 mod slots;
 mod slow;
@@ -70,6 +72,7 @@ pub use login::{IdentityConfig, IdentityHost};
 pub use message::body::IncomingBody;
 pub use message::body_memory::is_stream;
 pub use message::head::append_member;
+pub use regions::{FeedFailure, WebhookFailure};
 pub use slow::{SlowOrigins, Slowness};
 pub use transport::connect::OriginSetupError;
 pub use upgrade::{Duplex, UpgradeOutcome};
@@ -295,6 +298,7 @@ impl OriginClient {
     ) -> Result<response::CheckedResponse> {
         let Destination { site, origin } = to;
         self.add_chain_id(site, head.headers_mut());
+        regions::write_proof(&mut head);
         let method = head.method().clone();
         let upload = body.progress.clone();
         let fail = |failure: SendFailure| {

@@ -11,7 +11,7 @@ use shoal_http::site::Site;
 use shoal_http::upstream;
 use shoal_message::OriginResponse;
 
-use super::{OriginClient, OriginRequest, OriginResult};
+use super::{OriginClient, OriginRequest, OriginResult, regions};
 
 impl OriginClient {
     /// Replaces the `response` to a read by the first of the site's `pages` that exists.
@@ -30,6 +30,7 @@ impl OriginClient {
             // Release the last response's budget permit before sending another request.
             drop(response);
             response = self.exchange(site, sent, true).await?;
+            regions::discard_labels(site, &mut response.headers);
             if pages::is_missing(response.status) {
                 continue;
             }

@@ -183,6 +183,10 @@ pub struct PurgeItemResult {
     pub nodes_acknowledged: Option<u64>,
     /// Entries of a sitemap that were left out.
     pub invalid: u64,
+    /// The site's regions that have confirmed the purge.
+    pub regions_confirmed: Vec<String>,
+    /// The site has a parent, which keeps its copies.
+    pub only_this_region: bool,
     /// Why it failed.
     pub error: Option<Value>,
 }

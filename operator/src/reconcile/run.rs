@@ -1,6 +1,7 @@
 //! CachePurge and CachePrefetch, which run once. An interrupted purge is repeated, which does no
 //! harm. A prefetch is started once, and then its progress is read.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -96,7 +97,7 @@ fn record_purge_result(
             0 => "no node serves what was purged".to_owned(),
             count => format!("invalid entries of sitemaps were not purged: {count}; the rest was"),
         };
-        return condition_update("Complete", true, "Purged", message);
+        return condition_update("Complete", true, "Purged", message + &describe_regions(purged));
     }
     let why = purged.purges.iter().find_map(|one| one.error.as_ref()).map(|error| {
         let text = |key: &str| error[key].as_str().unwrap_or_default();
@@ -104,6 +105,21 @@ fn record_purge_result(
     });
     let message = format!("{} purges failed: {}", purged.failed, why.unwrap_or_default());
     condition_update("Complete", false, "Retrying", message)
+}
+
+/// The other clusters that successful purges have reached, or have left out.
+fn describe_regions(purged: &PurgeResponseBody) -> String {
+    let names =
+        purged.purges.iter().flat_map(|one| one.regions_confirmed.iter().map(String::as_str));
+    let mut text = Vec::from_iter(BTreeSet::from_iter(names)).join(", ");
+    if !text.is_empty() {
+        text = format!("; confirmed by the regions {text}");
+    }
+    if purged.purges.iter().any(|one| one.only_this_region) {
+        text +=
+            "; this covers only this region, which may fetch the old content from its parent again";
+    }
+    text
 }
 
 /// Builds the condition for a failure. A run that is refused permanently ends after
@@ -268,6 +284,12 @@ mod tests {
         assert_eq!(
             describe(json!({ "purges": [{ "invalid": 2 }, { "invalid": 1 }] })),
             "invalid entries of sitemaps were not purged: 3; the rest was"
+        );
+        let middle = json!({ "regions_confirmed": ["paris", "rome"], "only_this_region": true });
+        assert_eq!(
+            describe(json!({ "purges": [middle, middle] })),
+            "no node serves what was purged; confirmed by the regions paris, rome; this covers only this \
+             region, which may fetch the old content from its parent again"
         );
     }
 }

@@ -107,6 +107,11 @@ impl Member {
     pub fn caches(&self) -> bool {
         self.role == Role::Node || !self.edge_address.is_empty()
     }
+
+    /// Whether it runs release 0.4 or an earlier one, which know neither deployments nor regions.
+    pub fn is_before_0_5(&self) -> bool {
+        ["0.1.", "0.2.", "0.3.", "0.4."].iter().any(|it| self.version.starts_with(it))
+    }
 }
 
 /// The cluster as of one index position. Cheap to clone.

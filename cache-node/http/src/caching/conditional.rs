@@ -16,6 +16,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use shoal_proto::{Header, ObjectHead};
 
 use super::vary;
+use crate::message::chain::has_stale_mark;
 use crate::message::digest::{self, DIGEST_HEADERS};
 use crate::message::store_headers::describes_error;
 use crate::message::{date, hop};
@@ -276,7 +277,7 @@ pub fn merge_not_modified(stored: &[Header], not_modified: &HeaderMap) -> Option
     let replaced = |name: &str| {
         name == "age" || not_modified.keys().any(|key| key.as_str() == name && updated(key))
     };
-    let kept = stored.iter().filter(|header| !replaced(&header.name)).cloned();
+    let kept = stored.iter().filter(|it| !replaced(&it.name) && !has_stale_mark(it)).cloned();
     let new = not_modified.iter().filter(|(name, _)| updated(name)).map(hop::stored);
     let new = new.map(|header| match header.name.as_str() {
         "vary" => Header { value: vary::merge_vary(stored, &header.value).into(), ..header },

@@ -15,6 +15,7 @@ use sfv::{BareItem, ListEntry};
 use super::syntax::{delta_seconds, split_unquoted};
 use super::{file_types, surrogate};
 use crate::config::rules::{CachingRules, ClientDirectives, SURROGATE_CONTROL};
+use crate::message::chain;
 use crate::message::hop::{HeaderLookup, members};
 
 /// The directives of a response for a shared cache. Times are in seconds.
@@ -61,6 +62,18 @@ impl ResponseDirectives {
         // A stored event stream would replay old events as new ones.
         if headers.is_event_stream() {
             return found;
+        }
+        if chain::is_stale_from_parent(headers) {
+            // The parent decides how long its stale copy is served, so it must see every request.
+            return Self {
+                max_age: Some(0),
+                s_maxage: None,
+                must_revalidate: true,
+                immutable: false,
+                stale_while_revalidate: None,
+                stale_if_error: None,
+                ..found
+            };
         }
         if rules.forced_ttl_s.is_some() {
             found = Self {

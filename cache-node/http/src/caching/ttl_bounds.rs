@@ -15,6 +15,7 @@ use super::directives::ResponseDirectives;
 use super::freshness::{ExchangeTimes, explicit_lifetime_ms, freshness, is_confirmed_per_use};
 use super::vary::LOGIN_HEADERS;
 use crate::config::rules::CachingRules;
+use crate::message::chain::is_stale_from_parent;
 use crate::message::cookies::split_cookies;
 use crate::message::hop::{self, HeaderLookup};
 use crate::site::Site;
@@ -79,7 +80,8 @@ impl LifetimeBounds {
         let stated = ResponseDirectives::from_headers(headers, &plain);
         let stated_ms = explicit_lifetime_ms(headers, ON_ARRIVAL, &plain);
         let is_update = status == StatusCode::NOT_MODIFIED;
-        if stated.no_store || stated.private || sets_personal_cookie(site, headers) {
+        let is_unshared = stated.no_store || stated.private || sets_personal_cookie(site, headers);
+        if is_unshared || is_stale_from_parent(headers) {
             return;
         }
         if is_update && stated_ms.is_none() && !headers.contains_key(CACHE_CONTROL) {

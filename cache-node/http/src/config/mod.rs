@@ -33,6 +33,7 @@
 //! | `known_names` | the headers and cookies that software adds to ordinary requests |
 //! | `credentials`, `site_credentials` | a site's own credentials for its origin |
 //! | `client_features` | the method `PURGE`, and protocol upgrades |
+//! | `regions` | the clusters and the webhook that a site's purges reach |
 //! | `signed_urls`, `client_limits` | the signatures that requests need, and the rates of each client |
 //! | `forwarded` | tells origins how clients reached a site |
 //! | `forwarded_address` | finds the client's address behind trusted proxies |
@@ -79,6 +80,7 @@ mod path_patterns;
 pub(crate) mod path_rules;
 pub mod presets;
 pub(crate) mod query;
+pub mod regions;
 pub(crate) mod registry_routes;
 pub mod routing;
 pub mod rule_tables;

@@ -25,6 +25,7 @@ use super::header_edits::HeadersConfig;
 use super::health::HealthConfig;
 use super::https::HttpsConfig;
 use super::origins::{self, Balance, BufferConfig};
+use super::regions::WebhookConfig;
 use super::rule_tables::{self, RuleBypassConditions, RuleCookies, RuleKey};
 use super::rules::{self, ClientDirectives, UnclearAge};
 use super::signed_urls::SignedUrlsConfig;
@@ -206,6 +207,20 @@ pub struct SiteConfig {
     #[serde(default)]
     #[schemars(extend("x-manual" = "purging.md"))]
     pub purge: PurgeConfig,
+    /// A URL that is called after each successful purge; none by default.
+    #[serde(default, skip_serializing_if = "origins::is_default")]
+    #[schemars(extend("x-manual" = "regions.md#a-cdn-in-front", "x-uses-secrets" = true))]
+    pub purge_webhook: WebhookConfig,
+    /// The child clusters that must confirm each purge, by the names of their tokens.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 32), inner(length(min = 1, max = 128)))]
+    #[schemars(extend("x-manual" = "regions.md#set-up-a-region"))]
+    pub regions: Vec<String>,
+    /// A file in `node.secrets_dir`, with the token by which the site follows the purges of the
+    /// cluster at its `origin`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-manual" = "regions.md#set-up-a-region", "x-uses-secrets" = true))]
+    pub parent_token: Option<String>,
     /// Protocols that connections may switch to, such as WebSocket.
     #[serde(default)]
     #[schemars(extend("x-manual" = "clients.md#websockets"))]

@@ -15,6 +15,7 @@ use http::{HeaderMap, HeaderName};
 use shoal_proto::limits::{LABELS_MAX, PATH_LEVELS_MAX, PORTABLE_LABELS_MAX};
 use shoal_proto::{Labels, ObjectKey};
 
+use super::parent_labels;
 use super::tags::{compound_tags, split_tags};
 use crate::hash::add_field;
 use crate::site::Site;
@@ -188,6 +189,7 @@ fn prefixes(path: &str) -> impl Iterator<Item = &str> {
 }
 
 fn add_tags(labels: &mut Labels, secret: &[u8; 32], site: &str, (headers, tags): Tagged<'_>) {
+    parent_labels::add_received(labels, secret, site, headers);
     for name in tags {
         for line in headers.get_all(name) {
             let Ok(line) = str::from_utf8(line.as_bytes()) else {

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `key` | cache keys |
 //! | `label` | labels for purges by prefix and by tag |
+//! | `parent_labels` | the labels by which the purges of a parent cluster match objects |
 //! | `tags` | reads tags in headers, and keeps them for child caches |
 //! | `purge_request`, `purge_pattern` | find what a `PURGE` or `BAN` request names |
 //! | `purge_target` | refuses URLs and tags whose purge would match nothing |
@@ -13,6 +14,7 @@
 pub mod invalidate;
 pub mod key;
 pub mod label;
+pub mod parent_labels;
 mod purge_pattern;
 pub mod purge_request;
 pub mod purge_target;

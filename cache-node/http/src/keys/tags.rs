@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use shoal_proto::Header;
 
+use super::parent_labels::LABELS_HEADER;
 use crate::message::hop::{HeaderLookup, TAGS_HEADER};
 use crate::site::Site;
 
@@ -36,6 +37,7 @@ pub(super) fn compound_tags<'a>(
 /// earlier response had in the same header.
 pub fn store_tags(site: &Site, headers: Vec<Header>) -> Vec<Header> {
     let mut kept = headers;
+    kept.retain(|header| *header.name != LABELS_HEADER);
     let has_tags = |header: &Header| site.rules.tags.iter().any(|name| *name == *header.name);
     let tagged: Vec<_> = kept.extract_if(.., |header| has_tags(header)).collect();
     if !site.purge.passes_tags() {
@@ -72,6 +74,7 @@ pub fn edit_response(site: &Site, client: Option<IpAddr>, headers: &mut HeaderMa
         }
     }
     headers.remove(TAGS_HEADER_NAME);
+    headers.remove(LABELS_HEADER);
 }
 
 /// Whether [`edit_response`] gives clients different headers for this stored response. It may have

@@ -14,7 +14,14 @@ use super::hop;
 use crate::hash::add_field;
 
 const CDN_LOOP: HeaderName = HeaderName::from_static("cdn-loop");
-const CACHE_STATUS: HeaderName = HeaderName::from_static("cache-status");
+/// The header of RFC 9211.
+pub const CACHE_STATUS: HeaderName = HeaderName::from_static("cache-status");
+
+/// The parameter of `Cache-Status` by which a child learns that a response is stale.
+const STALE_MARK: &[u8] = b"; shoal-stale";
+/// The parameter of `CDN-Loop` by which a region asks for labels. Caches that do not know it still count the
+/// request as an anonymous client's, which a header of its own would prevent.
+const REGION_PARAMETER: &[u8] = b"; region=";
 
 /// A site's name, and the host and port of its first origin.
 pub type ChainRoute<'a> = (&'a str, &'a str);
@@ -39,7 +46,7 @@ impl ChainId {
     /// Appends this cluster to the `CDN-Loop` of a request to an origin.
     pub fn mark_request(self, route: ChainRoute<'_>, headers: &mut HeaderMap) {
         let own = format!("{self}; {}", self.format_route(route));
-        let earlier = headers.get_all(CDN_LOOP).iter().map(http::HeaderValue::as_bytes);
+        let earlier = headers.get_all(CDN_LOOP).iter().map(|it| split_proof(it.as_bytes()).0);
         let list = earlier.chain([own.as_bytes()]).collect::<Vec<_>>().join(&b", "[..]);
         hop::set(headers, CDN_LOOP, list);
     }
@@ -85,6 +92,55 @@ pub fn is_from_child(headers: &HeaderMap) -> bool {
     shoal_members(headers).next().is_some()
 }
 
+/// What a region sends to get labels. It compares in constant time.
+pub type RegionProof = blake3::Hash;
+
+/// The value by which a region shows that it has the token with this SHA-256. It allows nothing but
+/// receiving labels, so a parent that passes it on to the origin does not reveal the token.
+pub fn derive_region_proof(token_sha256: &[u8]) -> RegionProof {
+    blake3::derive_key("shoal.dev 2027-01 proof of a region", token_sha256).into()
+}
+
+/// Adds a proof to the member that [`ChainId::mark_request`] has appended.
+pub fn add_region_proof(proof: &RegionProof, headers: &mut HeaderMap) {
+    let Some(list) = headers.get(CDN_LOOP) else { return };
+    let list = [list.as_bytes(), REGION_PARAMETER, proof.to_hex().as_bytes()].concat();
+    hop::set(headers, CDN_LOOP, list);
+}
+
+/// The proof of the last cluster that a request has passed through.
+pub fn find_region_proof(headers: &HeaderMap) -> Option<RegionProof> {
+    RegionProof::from_hex(split_proof(shoal_members(headers).last()?).1?).ok()
+}
+
+/// Splits a line of `CDN-Loop` into what precedes a proof at its end, and that proof.
+fn split_proof(line: &[u8]) -> (&[u8], Option<&[u8]>) {
+    let (start, proof) = line.split_at(line.len().saturating_sub(2 * blake3::OUT_LEN));
+    start.strip_suffix(REGION_PARAMETER).map_or((line, None), |start| (start, Some(proof)))
+}
+
+/// Tells a child that a response is stale. A lifetime of 0 is not enough, since a site may override it.
+pub fn mark_stale_for_child(headers: &mut HeaderMap) {
+    let Some(status) = headers.get(CACHE_STATUS) else { return };
+    let status = [status.as_bytes(), STALE_MARK].concat();
+    hop::set(headers, CACHE_STATUS, status);
+}
+
+/// Whether a cluster nearer to the origin has answered with a stale copy.
+pub fn is_stale_from_parent(headers: &HeaderMap) -> bool {
+    hop::members(headers, &CACHE_STATUS).any(is_stale_member)
+}
+
+/// Whether a stored header has the mark of [`mark_stale_for_child`].
+pub(crate) fn has_stale_mark(header: &shoal_proto::Header) -> bool {
+    *header.name == CACHE_STATUS
+        && header.value.split(|byte| *byte == b',').any(|it| is_stale_member(it.trim_ascii()))
+}
+
+fn is_stale_member(member: &[u8]) -> bool {
+    member.starts_with(b"shoal") && member.ends_with(STALE_MARK)
+}
+
 /// How often a request has passed through Shoal.
 pub fn count_passes(headers: &HeaderMap) -> usize {
     shoal_members(headers).count()
@@ -127,6 +183,18 @@ mod tests {
         assert!(!id().is_loop(("shop", "parent.test"), &request));
         assert!(!id().is_loop(("docs", "origin.test"), &request));
         assert!(id().is_loop(ROUTE, &headers(&format!("cdn-loop: a | cdn-loop: {}", id()))));
+    }
+
+    #[test]
+    fn only_the_next_cluster_gets_a_regions_proof() {
+        let proof = derive_region_proof(&[1; 32]);
+        let mut request = headers("cdn-loop: other.example");
+        id().mark_request(ROUTE, &mut request);
+        add_region_proof(&proof, &mut request);
+        assert!(find_region_proof(&request) == Some(proof) && id().is_loop(ROUTE, &request));
+        ChainId::new(&[8; 32], "parent").mark_request(ROUTE, &mut request);
+        assert!(!request[CDN_LOOP].to_str().unwrap().contains("region"), "{request:?}");
+        assert!(find_region_proof(&request).is_none() && id().is_loop(ROUTE, &request));
     }
 
     #[test]

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `hop` | selects the headers that are forwarded and stored |
 //! | `chain` | a cluster's id in `CDN-Loop` and `Cache-Status` |
+//! | `feed` | the messages by which a region follows the purges of its parent |
 //! | `cookies` | the pairs of `Cookie`, and the names that origins read in them |
 //! | `date` | HTTP dates |
 //! | `range` | byte ranges |
@@ -18,6 +19,7 @@ pub(crate) mod codings;
 pub mod cookies;
 pub mod date;
 pub mod digest;
+pub mod feed;
 pub mod hop;
 pub mod preflight;
 pub mod range;

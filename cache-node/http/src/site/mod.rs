@@ -56,6 +56,8 @@ pub struct Site {
     config: Arc<SiteConfig>,
     first: OriginUrl,
     more: Vec<OriginUrl>,
+    /// The whole site's first origin, if the site follows its purges.
+    parent: Option<OriginUrl>,
     host_header: HostHeader,
     methods: Vec<Method>,
     pub(crate) paths: Vec<PathRule>,
@@ -156,6 +158,11 @@ impl Site {
     /// All origins, in order of preference.
     pub fn origins(&self) -> impl Iterator<Item = &OriginUrl> {
         std::iter::once(&self.first).chain(&self.more)
+    }
+
+    /// The cluster whose purges the site follows. A variant may have other origins.
+    pub fn parent(&self) -> Option<&OriginUrl> {
+        self.parent.as_ref()
     }
 
     /// Whether the origin decides which clients may read stored content.

@@ -187,6 +187,8 @@ fn describe_source(site: &Site, origin: &OriginUrl) -> Vec<String> {
         list("origin_host", site.routing.host.as_deref()),
         list("flag", (site.host_header() == HostHeader::Client).then_some("client's host")),
         list("flag", site.digests.then_some("digests")),
+        // Only responses that were stored since then have the labels that the parent's purges match.
+        list("flag", site.parent_token.as_ref().map(|_| "follows a parent")),
     ]
     .concat()
 }

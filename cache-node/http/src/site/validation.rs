@@ -24,6 +24,7 @@ use crate::config::key_rules;
 use crate::config::lists::{LIST_MAX, read_methods, read_tags};
 use crate::config::options::PathConfig;
 use crate::config::path_rules::read_paths;
+use crate::config::regions::check_regions;
 use crate::config::registry_routes::{self, ListedRegistry};
 use crate::config::routing::OriginRouting;
 use crate::config::rules::{self, CachingRules};
@@ -57,6 +58,7 @@ pub(super) fn validate(
         faults.add("hosts", pattern, "write a host name without port, \"*.example.com\", or \"*\"");
     }
     check_signed_urls(&config.signed_urls, &config.registries, faults);
+    check_regions(&config.regions, config.parent_token.as_deref(), &config.purge_webhook, faults);
 
     let deny = Arc::new(DenyRules::read(&config, faults));
     let built = build(&config, None, faults);
@@ -181,8 +183,10 @@ fn build(
     let links = faults.unwrap_or_record("links", LinkHosts::read(&config.links));
     let credentials = read_credentials(config, &registries, faults);
     let (first, more) = origins(config, faults)?;
+    let has_parent = config.parent_token.is_some() && rule.is_none_or(|it| it.origin.is_none());
     let site = Site {
         config: Arc::new(config.clone()),
+        parent: has_parent.then(|| first.clone()),
         first,
         more,
         host_header: config.host_header,

@@ -106,7 +106,11 @@ impl Purges {
         let is_pinned = self.directory.find_pinned(&lookup).is_some();
         let kind = if is_pinned && is_named {
             Invalidation::Soft
-        } else if is_pinned || on_heap(|| self.owners.is_here_or_at_owner(key)).await {
+        } else if is_pinned
+            // A region may have a copy that this cluster has evicted.
+            || !site.regions.is_empty()
+            || on_heap(|| self.owners.is_here_or_at_owner(key)).await
+        {
             return self.invalidate(site, key).await;
         } else {
             Invalidation::IfCached

@@ -29,7 +29,7 @@ use shoal_objects::{FetchedObject, HitQuery};
 use shoal_proto::ObjectHead;
 use shoal_store::Hit;
 
-use super::aborted_downloads;
+use super::{aborted_downloads, regions};
 use crate::Edge;
 use crate::request::request_trace::RequestTrace;
 use crate::request::settled::{CacheRequest, RequestView};
@@ -140,8 +140,9 @@ fn find<'a>(
     if !request.uses_cache || site.origin_authorizes() || !site.allows(method) {
         return Err(None);
     }
-    // Only the general path records names, denies digests, and adds the `Location` that Ollama needs.
+    // Only the general path records names, denies digests, and adds labels or the `Location` for Ollama.
     if site.record_names
+        || regions::is_from_region(edge, request)
         || denials::depends_on_response(site, &request.target)
         || ollama::locate_blob(&request.target, headers).is_some()
     {

@@ -7,6 +7,7 @@
 //! | `pass` | requests that do not use the cache |
 //! | `write` | unsafe requests, and what they invalidate |
 //! | `purge` | the methods `PURGE` and `BAN` |
+//! | `regions` | the requests of child clusters, for purges and labels |
 //! | `recorded` | responses of sites that record names |
 //! | `uncached` | counts and explains why responses are not cached |
 //! | `tunnel` | connections that switch to another protocol |
@@ -21,6 +22,7 @@ pub(super) mod hit;
 pub(super) mod pass;
 pub(super) mod purge;
 pub(super) mod recorded;
+pub(super) mod regions;
 pub(super) mod stalled_bodies;
 pub(super) mod tunnel;
 pub(super) mod uncached;

@@ -25,6 +25,7 @@ use shoal_proto::RpcError;
 use shoal_tier::directory::Matcher;
 
 use crate::Edge;
+use crate::regions::{PurgeNotice, PurgeReach};
 use crate::request::client_request::ClientRequest;
 use crate::request::route;
 use crate::request::settled::RequestView;
@@ -140,24 +141,42 @@ async fn purge_all(
     let accepted: Vec<_> = targets.into_iter().map(accept).collect();
     let purges = stream::iter(accepted)
         .map(|(purge, target)| purge_and_record(edge, request, purge, target, soft, caller));
-    let purged = match purges.buffer_unordered(CONCURRENT_PURGES_MAX).try_collect::<Vec<_>>().await
-    {
-        Ok(purges) => PurgeResult::merge(purges),
+    let purges = purges.buffer_unordered(CONCURRENT_PURGES_MAX).try_collect::<Vec<_>>();
+    let (purged, reaches): (Vec<_>, Vec<_>) = match purges.await {
+        Ok(purges) => purges.into_iter().unzip(),
         Err(error) => {
             tracing::warn!(caller, site, soft, %error, "a PURGE request failed");
             return Reply::refused(StatusCode::SERVICE_UNAVAILABLE, "not purged everywhere");
         }
     };
-    let PurgeResult { found, position, nodes_acknowledged: nodes, nodes_expired, .. } = purged;
-    tracing::info!(caller, site, soft, found, position, nodes, targets = count, "purged by PURGE");
-    let body = json!({
-        "purged": found,
-        "position": position,
-        "nodes_acknowledged": nodes,
-        "nodes_expired": nodes_expired,
-    });
-    // `404` if no node had the URL: the effect is the same.
-    let status = if found { StatusCode::OK } else { StatusCode::NOT_FOUND };
+    let PurgeResult { found, position, nodes_acknowledged: nodes, nodes_expired, .. } =
+        PurgeResult::merge(purged);
+    // A failure, if there is one.
+    let reach = reaches.into_iter().max_by_key(|it| it.failure.is_some()).unwrap_or_default();
+    // A region may have had the URL.
+    let found = found || !request.site.regions.is_empty();
+    let mut body = json!(reach);
+    body["purged"] = json!(found && reach.failure.is_none());
+    body["position"] = json!(position);
+    body["nodes_acknowledged"] = json!(nodes);
+    body["nodes_expired"] = json!(nodes_expired);
+    let status = if let Some(error) = &reach.failure {
+        tracing::warn!(caller, site, soft, %error, "a PURGE request failed");
+        StatusCode::SERVICE_UNAVAILABLE
+    } else {
+        tracing::info!(
+            caller,
+            site,
+            soft,
+            found,
+            position,
+            nodes,
+            targets = count,
+            "purged by PURGE"
+        );
+        // `404` if no node had the URL: the effect is the same.
+        if found { StatusCode::OK } else { StatusCode::NOT_FOUND }
+    };
     Reply::document(status, "application/json", format!("{body}\n"), "detail=purge")
 }
 
@@ -168,7 +187,7 @@ async fn purge_and_record(
     target: PurgeTarget,
     soft: bool,
     caller: &str,
-) -> Result<PurgeResult, RpcError> {
+) -> Result<(PurgeResult, PurgeReach), RpcError> {
     let site = &request.site;
     let show = |path| {
         format!("{}{}", request.authority, redact_target(path, &site.rights.credential_parameters))
@@ -183,10 +202,17 @@ async fn purge_and_record(
         None => None,
     };
     let purged = purge.run().await;
-    if let Some(event) = event {
-        event.finish(purged.is_ok()).await;
+    let mut reach = PurgeReach::default();
+    if let (Ok(purged), Some(regions)) = (&purged, &edge.regions) {
+        let scheme = if request.secure { "https" } else { "http" };
+        let target = if by == "tag" { shown } else { format!("{scheme}://{shown}") };
+        let notice = PurgeNotice { site: site.name(), matcher: by, target: &target, soft };
+        reach = regions.complete_purge(notice, purged.position).await;
     }
-    purged
+    if let Some(event) = event {
+        event.finish_purge(purged.is_ok().then_some(&reach)).await;
+    }
+    Ok((purged?, reach))
 }
 
 fn find_coverage(edge: &Edge, request: &ClientRequest, target: &PurgeTarget) -> PurgeCoverage {
@@ -221,15 +247,17 @@ fn authorized_caller(
     if !site.purge.token {
         return None;
     }
-    let secret = request.headers.get(AUTHORIZATION)?.as_bytes();
-    let (scheme, secret) = secret.split_at_checked(BEARER.len())?;
-    if !scheme.eq_ignore_ascii_case(BEARER.as_bytes()) {
-        return None;
-    }
+    let secret = find_bearer(request.headers.get(AUTHORIZATION)?)?;
     let mut caller = None;
     for scope in scopes {
         let mut paths = target::path_spellings(scope).into_iter();
-        caller = Some(paths.find_map(|path| authorize(secret.trim_ascii(), site.name(), &path))?);
+        caller = Some(paths.find_map(|path| authorize(secret, site.name(), &path))?);
     }
     caller
+}
+
+/// The secret of a control token in the value of `Authorization`.
+pub(super) fn find_bearer(value: &HeaderValue) -> Option<&[u8]> {
+    let (scheme, secret) = value.as_bytes().split_at_checked(BEARER.len())?;
+    scheme.eq_ignore_ascii_case(BEARER.as_bytes()).then(|| secret.trim_ascii())
 }

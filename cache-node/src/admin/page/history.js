@@ -27,7 +27,10 @@ export function watchHistory(form, state, place) {
 function buildRow(entry) {
   const revisions = [entry.revision && `revision ${entry.revision}`, entry.previous_revision && `was ${entry.previous_revision}`];
   const what = revisions.filter(Boolean).join(", ") || (entry.target ?? "(encrypted)");
+  const list = (title, names) => names?.length && `${title} ${names.join(", ")}`;
+  const reach = [list("confirmed by", entry.regions_confirmed), list("not by", entry.regions_missing),
+    entry.webhook_failed && "the webhook failed"].filter(Boolean).join("; ");
   return tag("tr", {}, tag("th", { scope: "row" }, new Date(entry.time_ms).toLocaleString()),
-    ...[entry.caller, entry.action, entry.subject, what].map((text) => tag("td", {}, text)),
+    ...[entry.caller, entry.action, entry.subject, reach ? `${what} (${reach})` : what].map((text) => tag("td", {}, text)),
     tag("td", {}, tag("span", { class: `state ${entry.result === "ok" ? "good" : "warn"}` }, entry.result)));
 }

@@ -7,7 +7,7 @@ import { fill, tag } from "./dom.js";
 import { watchHistory } from "./history.js";
 import { capitalise, percent, showNodes, showTier, tier, troubles, versions } from "./members.js";
 import { TIERS, countRequests, percentile, rates, sum, together } from "./rates.js";
-import { showSites } from "./sites.js";
+import { showRegions, showSites } from "./sites.js";
 import { watchSwarm } from "./swarm.js";
 import { bytes, flow, rate, share, time, whole } from "./units.js";
 
@@ -131,6 +131,7 @@ function show(report) {
   showTiles(report, latest.now);
   showTraffic();
   showSites(byId("site-rows"), report.sites ?? []);
+  showRegions(byId("regions"), byId("region-rows"), report);
   showDrains(report);
   showTier(byId("tier-rows"), report);
   showNodes(byId("node-rows"), report, latest.now, order);

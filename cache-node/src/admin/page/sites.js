@@ -1,4 +1,4 @@
-// The sites: their last minute as a table.
+// The sites: their last minute, and their regions.
 
 import { fill, tag } from "./dom.js";
 import { share, whole } from "./units.js";
@@ -33,4 +33,15 @@ export function showSites(place, sites) {
       number(share(minute.byte_offload_percent)), tag("td", { class: "reasons" }, describeUncached(uncached, names))));
   if (sites.length > ROWS_MAX) rows.push(note(`${ROWS_MAX} of ${whole(sites.length)} sites; shoal ls lists all`));
   fill(place, ...(rows.length ? rows : [note("no node reports traffic")]));
+}
+
+/** The table of the clusters that follow this one's purges, and of those that it follows. */
+export function showRegions(section, place, { regions = [], parents = [] }) {
+  const row = (name, site, state, isCurrent, behind, pending) =>
+    tag("tr", {}, tag("th", { scope: "row" }, name), tag("td", {}, site),
+      tag("td", {}, tag("span", { class: `state ${isCurrent ? "good" : "warn"}` }, state)),
+      tag("td", { class: "number" }, `${whole(behind)} s`), tag("td", { class: "number" }, pending));
+  section.hidden = regions.length + parents.length === 0;
+  fill(place, ...parents.map((it) => row("(parent)", it.site, it.problem ?? "followed", !it.problem, it.behind_s, "–")),
+    ...regions.map((it) => row(it.name, it.site, it.state, it.state === "current", it.behind_s, whole(it.pending))));
 }

@@ -40,7 +40,7 @@ pub(super) struct PurgeResult {
     /// The site that it belongs to.
     site: String,
     /// Whether any node had an object for the URL on disk, or was fetching it. Null when that is unknown: for
-    /// prefixes, tags and sites, and where a site's keys include headers, cookies or the scheme.
+    /// prefixes, tags and sites, and where a site has regions, or its keys include headers, cookies or the scheme.
     #[serde(default)]
     found: Option<bool>,
     /// Entries of a sitemap that were left out, since they are invalid or are missing sitemaps.
@@ -56,6 +56,18 @@ pub(super) struct PurgeResult {
     /// The pins from which it has removed content.
     #[serde(default)]
     pins: Vec<PurgedPin>,
+    /// The site's regions that serve none of the purged content.
+    #[serde(default)]
+    regions_confirmed: Vec<String>,
+    /// The regions that may still serve it. `eu/paris` is a region of the region `eu`.
+    #[serde(default)]
+    regions_missing: Vec<String>,
+    /// The site has a parent, which keeps its copies, as do the parent's other regions.
+    #[serde(default)]
+    only_this_region: bool,
+    /// `ok` or `failed`; null if no webhook was called.
+    #[serde(default)]
+    webhook: Option<String>,
     /// Milliseconds until the node that was called had its result.
     took_ms: f64,
     /// Why it failed, else null.
@@ -118,7 +130,24 @@ impl PurgeResults {
                  query; --prefix covers everything under a URL.\n"
             ),
         };
-        table + &sum + &absent + &self.describe_invalid() + &self.describe_pins()
+        let notes =
+            [absent, self.describe_regions(), self.describe_invalid(), self.describe_pins()];
+        table + &sum + &notes.concat()
+    }
+
+    /// The other clusters that the purges have reached, or have left out; empty if there are none.
+    fn describe_regions(&self) -> String {
+        let done = || self.purges.iter().filter(|purged| purged.error.is_none());
+        let confirmed: BTreeSet<_> = done().flat_map(|it| it.regions_confirmed.clone()).collect();
+        let mut text = String::new();
+        if !confirmed.is_empty() {
+            text = format!("confirmed by the regions {}\n", Vec::from_iter(confirmed).join(", "));
+        }
+        if done().any(|purged| purged.only_this_region) {
+            text += "\nThis purge covers only this region, which may fetch the old content from its \
+                     parent again.\nPurge at the parent to cover all regions.\n";
+        }
+        text
     }
 
     /// The sitemaps with entries that were left out; empty if there are none.

@@ -6,6 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use shoal_base::health::{ClusterHealth, HealthLevel};
 use shoal_proto::units::format_size;
 
+use crate::admin::regions::RegionStatus;
 use crate::admin::sites::SiteSummary;
 use crate::admin::waits::{Percentiles, format_ms};
 use crate::admin::{ClusterReport, Hits, MemberReport, SelectionChange, SelectionStatus};
@@ -35,7 +36,7 @@ pub(super) fn format_report(report: &ClusterReport, colours: bool) -> String {
     let head = lines.into_iter().flatten().collect::<Vec<_>>().join("\n");
     let members = member_table(report);
     let nodes = node_table(report);
-    let sites = site_table(report);
+    let sites = site_table(report) + &region_table(report);
     let plain = format!("{head}\n\n{members}\n{nodes}\n{sites}{}", format_totals(report));
     if colours { colourise(&plain, report) } else { plain }
 }
@@ -132,6 +133,29 @@ fn site_table(report: &ClusterReport) -> String {
     }
 }
 
+/// The table of regions and parents, followed by an empty line; nothing if there are none.
+fn region_table(report: &ClusterReport) -> String {
+    let parents = report.parents.iter().map(|parent| RegionStatus {
+        site: parent.site.clone(),
+        name: "(parent)".to_owned(),
+        state: parent.problem.clone().unwrap_or_else(|| "followed".to_owned()),
+        behind_s: parent.behind_s,
+        ..RegionStatus::default()
+    });
+    let rows: Vec<_> = parents.chain(report.regions.iter().cloned()).collect();
+    let columns: &[Column<'_, RegionStatus>] = &[
+        ("region", &|region| region.name.clone()),
+        ("site", &|region| region.site.clone()),
+        (">behind", &|region| format!("{} s", region.behind_s)),
+        (">pending", &|region| region.pending.to_string()),
+        ("state", &|region| match &region.waiting_for[..] {
+            [] => region.state.clone(),
+            names => format!("{}: waits for {}", region.state, names.join(", ")),
+        }),
+    ];
+    if rows.is_empty() { String::new() } else { format_table(&rows, columns) + "\n" }
+}
+
 fn format_totals(report: &ClusterReport) -> String {
     let totals = &report.totals;
     let Hits { memory, disk, peer, origin, pass } = totals.hits;
@@ -170,7 +194,11 @@ fn colourise(plain: &str, report: &ClusterReport) -> String {
     let is_problem = |line: &str| problems.iter().any(|problem| problem == line);
     let lines = plain.lines().map(|line| match line {
         line if is_problem(line) => format!("{RED}{line}{PLAIN}\n"),
-        heading if ["member ", "node ", "site "].iter().any(|it| heading.starts_with(*it)) => {
+        heading
+            if ["member ", "node ", "site ", "region "]
+                .iter()
+                .any(|it| heading.starts_with(*it)) =>
+        {
             format!("{BOLD}{heading}{PLAIN}\n")
         }
         line if not_up(line) => format!("{RED}{line}{PLAIN}\n"),

@@ -35,13 +35,15 @@ use crate::coverage::CoverageCounts;
 use crate::family::ScenarioFamily;
 use crate::oracle::RuleViolation;
 use plan::SitePlan;
-use stage::{SITE_SECRET, SiteStage};
+use stage::{REGION_TOKEN, SITE_SECRET, SiteStage, WEBHOOK_SECRET};
 
 pub(crate) struct GeneratedSites;
 
 impl GeneratedSites {
     pub(crate) fn write_secrets(cluster: &ModelCluster) {
         cluster.write_secret("site-secret", SITE_SECRET);
+        cluster.write_secret("region-token", REGION_TOKEN);
+        cluster.write_secret("webhook-secret", WEBHOOK_SECRET);
     }
 }
 

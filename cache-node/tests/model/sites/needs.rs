@@ -10,7 +10,9 @@ use super::markers::{MEMBERS_MARKER, mark_person};
 use super::plan::{Approach, Page, PageFormat, PageVisit, Person, Readership, SignedScope};
 use super::request::{choose_host, is_secure};
 use super::spelling::{ENCODED_PATH, PLAIN_PATH};
-use super::stage::{OriginServer, PageExchange, SiteEvent, SiteStage, StageState};
+use super::stage::{
+    OriginServer, PageExchange, REGION_TOKEN, SiteEvent, SiteStage, StageState, WEBHOOK_SECRET,
+};
 use crate::credentials::SECRET_MARK;
 use crate::oracle::{RuleViolation, strings};
 
@@ -126,6 +128,8 @@ impl EventContext<'_> {
         };
         if is_other && has_site_secret(text) {
             Some("the site's secret reaches another route's server")
+        } else if text.contains(REGION_TOKEN) || text.contains(WEBHOOK_SECRET) {
+            Some("the token for a parent or a webhook reaches an origin")
         } else if text.contains(&self.stage.token(Person::Operator))
             && !self.earlier.iter().any(is_named)
         {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use serde_json::Value;
+use shoal_http::message::feed::FEED_PATH;
 use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -20,6 +21,12 @@ use crate::wire::{NO_RESPONSE, WireRequest, WireResponse};
 
 /// The content of the file that `credentials.secret` names. It suits every scheme.
 pub(super) const SITE_SECRET: &str = "modelaccount:s3cr3t-of-the-site";
+
+/// The contents of the files that `parent_token` and `purge_webhook.secret` name.
+pub(super) const REGION_TOKEN: &str = "s3cr3t-of-the-region";
+pub(super) const WEBHOOK_SECRET: &str = "s3cr3t-of-the-webhook";
+/// The path of `purge_webhook.url`, at [`OriginServer::Other`].
+const WEBHOOK_PATH: &str = "/purged";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OriginServer {
@@ -225,6 +232,13 @@ impl SiteStage {
         request: &WireRequest,
         connection_user: &mut Option<Person>,
     ) -> WireResponse {
+        // These are no requests for content. The origin is no parent, so it must not get a token.
+        if request.path() == FEED_PATH && !request.headers.has("authorization") {
+            return WireResponse::new(404, "no such page\n");
+        }
+        if (server, request.path()) == (OriginServer::Other, WEBHOOK_PATH) {
+            return WireResponse::new(200, "");
+        }
         let mut state = self.state.lock();
         let remembered = *connection_user;
         let call =

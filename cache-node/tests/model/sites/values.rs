@@ -17,7 +17,8 @@ const NO_CLOUD: &str = "a node would contact a cloud's token service; the proces
 const OWN_TEST: &str = "denials.rs adds deny rules to generated sites, and has its own oracle";
 
 /// Keys and tables that no site has, each with the reason.
-pub(super) const NOT_GENERATED: [(&str, &str); 5] = [
+pub(super) const NOT_GENERATED: [(&str, &str); 6] = [
+    ("regions", "every purge would wait for other clusters; a seeded process test starts them"),
     ("path[].deny", OWN_TEST),
     ("path[].message", OWN_TEST),
     ("origin_tls", NO_TLS),
@@ -95,6 +96,7 @@ const VALUES: &[(&str, &str)] = &[
     ("origin_path", r#"["/www"]"#),
     ("pages.fallback", r#"["/index.html"]"#),
     ("pages.index", r#"["index.html"]"#),
+    ("parent_token", r#"["region-token"]"#),
     ("path[].bypass_if.headers", r#"[["X-Api-Key", "x-preview"], ["private-*=*run*"], []]"#),
     ("path[].bypass_if.query", r#"[["token", "preview"], ["Tick*=*run*"], []]"#),
     ("path[].cookies.bypass", r#"[["session"], ["sess*", "preview"], ["preview"], []]"#),
@@ -116,6 +118,8 @@ const VALUES: &[(&str, &str)] = &[
     // Bob's range, and that of the load balancers, whose rights no visitor may get.
     ("purge.from", r#"[["127.123.0.0/16", "127.130.0.0/15"]]"#),
     ("purge.pass_tags_to", r#"[["127.122.0.0/16"]]"#),
+    ("purge_webhook.secret", r#"["webhook-secret"]"#),
+    ("purge_webhook.url", r#"["http://{other}/purged"]"#),
     ("registries", r#"[["second.test=http://{spare}"]]"#),
     ("request_headers.remove", r#"[["x-debug"], ["x-tenant"]]"#),
     ("request_headers.set", r#"[{"x-site": "blue"}, {"x-site": "green"}]"#),

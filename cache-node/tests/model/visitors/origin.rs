@@ -159,6 +159,9 @@ fn compose_page(page: &PageTerms, request: &WireRequest, date: SystemTime) -> Wi
     if page.starts_session {
         lines.push(("set-cookie", format!("session=new-{}; Path=/", read_serial(request))));
     }
+    if page.is_stale_at_parent {
+        lines.push(("cache-status", "shoal-0; hit; ttl=-7; detail=disk; shoal-stale".to_owned()));
+    }
     if page.has_form {
         lines.push(("set-cookie", "csrftoken=new; Path=/".to_owned()));
     }

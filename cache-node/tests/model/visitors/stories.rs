@@ -89,6 +89,7 @@ pub(super) fn generate_plan(seed: u64) -> VisitorPlan {
         write_stale_copy,
         alternating,
         write_confirmed_page,
+        write_stale_parent,
     ];
     VisitorPlan { site, stories: kinds.map(write).into() }
 }
@@ -210,6 +211,22 @@ fn write_stale_copy(writer: &mut StoryWriter<'_>) {
         writer.add(StoryWriter::draw_guest);
         writer.steps.extend(writer.rng.chance(40).then_some(StoryStep::Wait));
     }
+    writer.add(StoryWriter::draw_guest);
+}
+
+/// The origin is a cluster that answers with a stale copy, and then with a new page or an error.
+fn write_stale_parent(writer: &mut StoryWriter<'_>) {
+    let fresh = writer.page;
+    writer.page.is_stale_at_parent = true;
+    (writer.page.field, writer.page.lifetime_s) = (LifetimeField::MaxAge, Some(0));
+    writer.page.directive = writer.rng.pick(&["", "public"]);
+    writer.page.if_error_s = draw_option(writer.rng, 40, &WINDOWS_S);
+    writer.add(StoryWriter::draw_guest);
+    writer.add(StoryWriter::draw_guest);
+    let failure = PageTerms { status: 503, ..PageTerms::default() };
+    let next = writer.rng.pick(&[failure, fresh, PageTerms { version: 2, ..fresh }]);
+    writer.steps.push(StoryStep::Change(next));
+    writer.add(StoryWriter::draw_guest);
     writer.add(StoryWriter::draw_guest);
 }
 

@@ -143,6 +143,8 @@ pub(super) struct PageTerms {
     pub(super) is_chunked: bool,
     /// The origin takes over a second to respond.
     pub(super) is_slow: bool,
+    /// The origin is a Shoal cluster, which answers with a stale copy.
+    pub(super) is_stale_at_parent: bool,
 }
 
 /// How a response may be reused, by RFC 9111 and the manual.
@@ -212,6 +214,8 @@ impl PageTerms {
             404 => (None, site.negative_s),
             _ => (None, None),
         };
+        let (forced_s, default_s) =
+            if self.is_stale_at_parent { (None, None) } else { (forced_s, default_s) };
         let is_forbidden = self.forbids_storing() && forced_s.is_none();
         let sets_cookie = self.starts_session || self.has_form;
         if is_forbidden || sets_cookie || self.list_varying().any(|name| name == "*") {
@@ -221,6 +225,7 @@ impl PageTerms {
         let to_duration = |seconds: Option<u64>| Duration::from_secs(seconds.unwrap_or(0));
         let lifetime = to_duration(forced_s.or(stated_s).or(default_s));
         let is_strict = self.directive.ends_with("-revalidate")
+            || self.is_stale_at_parent
             || (self.has_s_maxage() && !site.stale_despite_s_maxage);
         Some(ReuseTerms {
             lifetime,

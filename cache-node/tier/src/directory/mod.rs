@@ -10,6 +10,7 @@
 //! | `sites` | reads and changes the cluster's sites |
 //! | `purge` | requests purges, and applies them on this node |
 //! | `invalidations` | purges what clients have written to |
+//! | `regions` | the calls for purges that travel between clusters |
 //! | `budget` | requests shares of origin budgets |
 //! | `homes` | calls a key's home, with failover |
 //! | `contact` | notices a lost tier early |
@@ -42,6 +43,7 @@ mod lease_streams;
 mod leases;
 mod local_replica;
 mod purge;
+mod regions;
 mod seen_mark;
 mod session;
 mod sites;
@@ -265,7 +267,7 @@ impl Directory {
     }
 
     /// The tier that this node follows, once it has joined one.
-    pub(crate) fn followed_tier(&self) -> Option<TierId> {
+    pub fn followed_tier(&self) -> Option<TierId> {
         self.config.followed.get()
     }
 

@@ -20,6 +20,7 @@
 //! | `batched` | publishes the objects of a busy node, and ends their leases |
 //! | `purge`, `sites`, `verify` | purges, changes of sites, audits. The calls about pins are in `crate::pins::service` |
 //! | `history` | records, reads and verifies the history |
+//! | `regions` | passes fences to other clusters, and keeps how far this one has followed its parents |
 //! | `budgets` | on the leader: leases shares of origin budgets |
 //! | `join`, `may_found` | joins a tier, or decides to found one |
 //! | `registration`, `view` | maintains this super-node's own membership, and its view of the cluster |
@@ -62,6 +63,7 @@ mod node;
 mod purge;
 pub mod raft;
 mod reaper;
+mod regions;
 mod registration;
 pub mod selection;
 mod selector;
@@ -239,6 +241,7 @@ impl SuperNode {
         }
         let started = clock::monotonic();
         let incarnation = clock::random_u64()?;
+        let regions = regions::RegionState::new(&dir);
         let raft = RaftConfig {
             cluster_id: cluster_id.clone(),
             me: info.clone(),
@@ -275,6 +278,7 @@ impl SuperNode {
             unfenced_writes: Mutex::default(),
             pin_purge_table: Arc::default(),
             budgets: Mutex::default(),
+            regions,
             probes: Default::default(),
             view: watch::Sender::default(),
             changes: Default::default(),
@@ -287,14 +291,12 @@ impl SuperNode {
             tasks: tasks.clone(),
             started,
         });
-        node.spawn_upkeep();
-        tasks.spawn_until_stopped("tier-selector", selector::run(node.clone(), wanted));
-        tasks.spawn_until_stopped("tier-join", join::run(node.clone(), seeds));
+        node.spawn_upkeep(wanted, seeds);
         Ok(node)
     }
 
-    /// Starts the background tasks that need no configuration.
-    fn spawn_upkeep(self: &Arc<Self>) {
+    /// Starts the background tasks.
+    fn spawn_upkeep(self: &Arc<Self>, wanted: SelectionConfig, seeds: Vec<String>) {
         let tasks = &self.tasks;
         tasks.spawn_until_stopped("tier-view", view::run(self.clone()));
         tasks.spawn_until_stopped("tier-sessions", session::end_outdated(self.clone()));
@@ -307,6 +309,8 @@ impl SuperNode {
         tasks.spawn_until_stopped("tier-confirmations", purge::watch_confirmations(self.clone()));
         tasks.spawn_until_stopped("tier-budgets", budgets::run(self.clone()));
         tasks.spawn_until_stopped("tier-urls", self.clone().scan_urls());
+        tasks.spawn_until_stopped("tier-selector", selector::run(self.clone(), wanted));
+        tasks.spawn_until_stopped("tier-join", join::run(self.clone(), seeds));
     }
 
     /// Returns the state of this super-node.

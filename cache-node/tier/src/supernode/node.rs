@@ -30,6 +30,7 @@ use super::ledger::SessionLedger;
 use super::lookup;
 use super::purge::{Absences, UnfencedWrites};
 use super::raft::{Raft, TierState};
+use super::regions::RegionState;
 use super::selector::SelectorStatus;
 use super::session::Sessions;
 use super::session_gate::SessionGate;
@@ -79,6 +80,7 @@ pub struct SuperNode {
     pub(super) unfenced_writes: Mutex<UnfencedWrites>,
     pub(crate) pin_purge_table: Arc<tokio::sync::Mutex<PinPurgeTable>>,
     pub(super) budgets: Budgets,
+    pub(super) regions: RegionState,
     pub(super) probes: Probes,
     pub(super) view: watch::Sender<ClusterView>,
     pub(super) changes: ChangeCache,

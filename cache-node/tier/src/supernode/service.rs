@@ -296,7 +296,36 @@ impl v1::index_server::Index for IndexService {
         let (node, caller) = self.authenticate(&request, request.get_ref().node_id).await?;
         let fenced = checks::parse_purge_matcher(request.get_ref())?;
         tracing::debug!(caller = caller.name, soft = fenced.soft, "purge requested");
-        Ok(Response::new(purge::purge(&*node, &fenced, request.get_ref().wait_ms).await?))
+        let wait_ms = request.get_ref().wait_ms;
+        let reply = purge::purge(&*node, &fenced, wait_ms).await?;
+        if wait_ms == 0 {
+            node.check_knows_regions(&caller, &fenced)?;
+        }
+        Ok(Response::new(reply))
+    }
+
+    async fn read_feed(
+        &self,
+        request: Request<v1::ReadFeedRequest>,
+    ) -> IndexReply<v1::ReadFeedReply> {
+        let (node, _) = self.authenticate(&request, request.get_ref().node_id).await?;
+        Ok(Response::new(node.read_feed(request.get_ref()).await?))
+    }
+
+    async fn list_regions(
+        &self,
+        request: Request<v1::ListRegionsRequest>,
+    ) -> IndexReply<v1::ListRegionsReply> {
+        let (node, _) = self.authenticate(&request, request.get_ref().node_id).await?;
+        Ok(Response::new(node.list_regions(request.get_ref()).await?))
+    }
+
+    async fn keep_cursor(
+        &self,
+        request: Request<v1::KeepCursorRequest>,
+    ) -> IndexReply<v1::KeepCursorReply> {
+        let (node, _) = self.authenticate(&request, request.get_ref().node_id).await?;
+        Ok(Response::new(node.keep_cursor(request.into_inner()).await?))
     }
 
     async fn find_cached(

@@ -29,8 +29,8 @@ mod tokens;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use http::header::{AUTHORIZATION, DATE};
-use http::{HeaderMap, Request, StatusCode};
+use http::header::{AUTHORIZATION, DATE, HOST};
+use http::{HeaderMap, HeaderValue, Request, StatusCode};
 use parking_lot::Mutex;
 use shoal_http::config::client_credentials::without_credentials;
 use shoal_http::config::credentials::{CloudIdentity, LoginFacts, Scheme};
@@ -136,6 +136,17 @@ impl OriginClient {
     /// The directory with the node's secrets.
     pub fn secrets_folder(&self) -> Option<&Path> {
         self.logins.folder()
+    }
+
+    /// Returns a secret as the value of `Authorization` for `head`, or the reason why it cannot be used.
+    pub(crate) async fn read_bearer(
+        &self,
+        secret: &str,
+        to: Destination<'_>,
+        head: &HeaderMap,
+    ) -> Result<HeaderValue, String> {
+        let host = head.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
+        self.logins.secrets.read_bearer(secret, to, host).await
     }
 
     /// Reads the secrets of sites from `folder`; without one, sites can have none.

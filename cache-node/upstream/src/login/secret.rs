@@ -21,6 +21,7 @@ use shoal_http::site::{HostHeader, OriginUrl, Site};
 use super::challenge::port;
 use super::pull_secret::PullSecret;
 use super::s3::AccessKey;
+use crate::Destination;
 
 /// Minimum interval between two reads of a secret's file, in milliseconds.
 const READ_EVERY_MS: u64 = 1_000;
@@ -153,6 +154,25 @@ impl SecretFolder {
             return Ok(());
         }
         check_listed(&self.load_cached(*scheme, secret).await?.1, secret, server)
+    }
+
+    /// Returns a secret as the value of `Authorization`, for a request whose `Host` is `host`.
+    ///
+    /// # Errors
+    /// As [`SecretFolder::login`].
+    pub(super) async fn read_bearer(
+        &self,
+        secret: &str,
+        to: Destination<'_>,
+        host: &str,
+    ) -> Result<HeaderValue, String> {
+        let (content, recipients) = self.load_cached(Scheme::Bearer, secret).await?;
+        check_listed(&recipients, secret, to.origin)?;
+        check_virtual_host(&recipients, secret, to.site, host)?;
+        match content {
+            SecretContent::One(Login::Fixed(value)) => Ok(value),
+            _ => Err(format!("secret {secret:?} is not a token")),
+        }
     }
 
     async fn load_cached(&self, scheme: Scheme, secret: &str) -> Result<LoadedSecret, String> {

@@ -34,6 +34,10 @@ pub(crate) enum Reuse {
     Fresh,
 }
 
+/// The extension of a head that is not for content, and so costs the site's origin nothing.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Uncounted;
+
 impl Reuse {
     pub(crate) fn from_head(head: &Request<()>) -> Self {
         head.extensions().get().copied().unwrap_or(Self::Pooled)

@@ -13,7 +13,7 @@ use super::replay::ReplayableBody;
 use crate::message::body::{BodyResources, SendBody, UploadProgress};
 use crate::message::{failure, head, interim};
 use crate::{
-    Destination, OriginClient, OriginRequest, OriginResult, is_repeatable, spans, timeout,
+    Destination, OriginClient, OriginRequest, OriginResult, is_repeatable, regions, spans, timeout,
 };
 
 /// With these statuses an origin reports that it cannot serve now, so another one may.
@@ -50,6 +50,9 @@ impl OriginClient {
             if let Some(target) = request.policy.redirected_from.clone() {
                 head.extensions_mut().insert(super::follow::RedirectedFrom(target));
             }
+            if site.parent() == Some(origin) {
+                Box::pin(self.ask_for_labels(to, &mut head)).await;
+            }
             let mut span = spans::start_span(to, &request);
             if let Some(span) = &span {
                 span.trace().write(head.headers_mut());
@@ -63,7 +66,8 @@ impl OriginClient {
             let sent = sent.map_err(|error| failure::attribute_error(error, &upload));
             spans::record_result(span.as_mut(), &sent);
             let fails_over = match sent {
-                Ok(checked) => {
+                Ok(mut checked) => {
+                    regions::check_labels(to, &mut checked.parts.headers);
                     permit.apply_retry_after(to, &checked.parts);
                     let is_unavailable = UNAVAILABLE.contains(&checked.parts.status);
                     if is_unavailable {

@@ -15,6 +15,7 @@ use http::header::{CACHE_CONTROL, CONTENT_RANGE, CONTENT_TYPE, RANGE, SET_COOKIE
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode};
 use shoal_http::caching::freshness::{ExchangeTimes, freshness};
 use shoal_http::caching::ttl_bounds::LifetimeBounds;
+use shoal_http::message::chain::{self, CACHE_STATUS};
 use shoal_http::rewrite::follow::{self, ContentSource, RedirectOutcome};
 use shoal_http::rights::public::{find_outage_limit_ms, outage_period_ms};
 use shoal_http::site::Site;
@@ -226,6 +227,10 @@ fn merge_redirects(
             follow::merge_headers(implied_ms, redirect, &response.headers, &site.rules);
     }
     follow::add_links(&mut response.headers, &pages);
+    crate::regions::discard_labels(site, &mut response.headers);
+    if let Some((_, stale)) = redirects.iter().find(|(_, it)| chain::is_stale_from_parent(it)) {
+        response.headers.extend(stale.get(CACHE_STATUS).map(|it| (CACHE_STATUS, it.clone())));
+    }
     if let Some(of_target) = of_target
         && let ContentSource::Redirected(target) = &mut response.source
     {

@@ -27,7 +27,7 @@ use super::tracked::ConnectionState;
 use super::unfinished_upload::RunningUpload;
 use crate::message::body::SendBody;
 use crate::message::failure::{SendFailure, sleep_in_steps, wait_for_head};
-use crate::message::head::Reuse;
+use crate::message::head::{Reuse, Uncounted};
 use crate::{IDLE_MS, OriginClient};
 
 /// Idle connections kept to one origin: the default of `budget.node_requests`. Responses arrive in
@@ -102,7 +102,9 @@ impl OriginClient {
         let proxy = pools.connector.find_plain_proxy(head.uri());
         let login = proxy.and_then(proxy::authorization);
         head.headers_mut().extend(login.map(|login| (PROXY_AUTHORIZATION, login)));
-        self.metrics.for_site(site.label()).count_request();
+        if head.extensions().get::<Uncounted>().is_none() {
+            self.metrics.for_site(site.label()).count_request();
+        }
         let client = match reuse {
             Reuse::Pooled if has_bound_login(head.headers()) => &pools.http1.fresh,
             Reuse::Pooled if self.has_encoded_target(&head) => &pools.http1.raw,

@@ -20,14 +20,19 @@ impl PlayCluster {
             self.control_origin(Method::POST, &format!("capacity?{query}")).await?;
         }
         let Some(budget) = &cluster.budget else { return Ok(()) };
+        self.set_site(&format!("budget={budget}")).await.context("cluster.budget")
+    }
+
+    /// Changes the site by an assignment of `shoal site set`.
+    pub(super) async fn set_site(&self, assignment: &str) -> Result<()> {
         let admin = self.admins().next().context("the cluster has no node")?;
         let mut command = tokio::process::Command::new(&self.program);
-        command.args(["site", "set", "default", &format!("budget={budget}"), "--admin", admin]);
+        command.args(["site", "set", "default", assignment, "--admin", admin]);
         command.arg("--token-file").arg(&self.token_file).kill_on_drop(true);
         let output = tokio::time::timeout(SITE_DEADLINE, command.output()).await;
-        let output = output.context("cluster.budget: `shoal site set` did not finish")??;
+        let output = output.context("`shoal site set` did not finish")??;
         let errors = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "cluster.budget = {budget}: {}", errors.trim());
+        ensure!(output.status.success(), "{assignment}: {}", errors.trim());
         Ok(())
     }
 }

@@ -8,6 +8,7 @@
 //! | `faults` | injecting and undoing faults |
 //! | `budget` | the origin's capacity and the site's budget |
 //! | `disk` | disks that can fill up |
+//! | `regions`, `link` | child clusters, and the long links to them |
 //!
 //! Invariants: a node is removed from the edge list before its process is killed or paused, as a
 //! load balancer would do; every process that was started has exited when
@@ -16,7 +17,9 @@
 mod budget;
 mod disk;
 mod faults;
+mod link;
 mod member;
+mod regions;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -30,6 +33,7 @@ use shoal_lab::NetworkLab;
 use shoal_node::admin::{Trust, gather};
 
 use self::member::PlayMember;
+use self::regions::PlayRegion;
 use crate::clock::retry;
 use crate::cluster::hosts::{self, ADMIN_PORT, EDGE_PORT, ORIGIN, ORIGIN_PORT};
 use crate::cluster::setup::{self, UpOptions};
@@ -61,6 +65,7 @@ pub struct MemberPrograms<'a> {
 pub struct PlayCluster {
     // Declared first, so that the processes are dropped before their namespaces.
     members: Vec<PlayMember>,
+    regions: Vec<PlayRegion>,
     /// The members' initial program.
     program: PathBuf,
     /// The program that restarted members run, and its version; `None` to keep the initial program.
@@ -110,12 +115,7 @@ impl PlayCluster {
         let mut version = read_version(&program).await;
         let mut next = None;
         if let Some(program) = programs.next {
-            ensure!(
-                program.is_file(),
-                "--next {}: there is no such program; give the file of another version of `shoal`",
-                program.display()
-            );
-            let later = read_version(program).await;
+            let later = read_next_version(program).await?;
             version = format!("{version}, then {later}");
             next = Some((program.to_owned(), later));
         }
@@ -153,6 +153,7 @@ impl PlayCluster {
         let members = facts.nodes.iter().chain(&facts.super_nodes);
         let mut started = Self {
             members: members.map(|member| PlayMember::new(&options, member)).collect(),
+            regions: Vec::new(),
             program,
             next,
             version: Some(version).filter(|version| !version.is_empty()),
@@ -170,6 +171,7 @@ impl PlayCluster {
             }
         }
         started.apply_limits(cluster).await?;
+        started.start_regions(cluster, &options).await?;
         started.write_edges_file()?;
         Ok(started)
     }
@@ -215,8 +217,9 @@ impl PlayCluster {
 
     fn write_edges_file(&self) -> Result<()> {
         let listed = self.members.iter().filter(|member| !member.lost);
-        let lines: String =
-            listed.filter_map(|seat| Some(format!("{}\n", seat.edge.as_ref()?))).collect();
+        let own = listed.filter_map(|seat| seat.edge.as_ref()).filter(|_| self.regions.is_empty());
+        let edges = own.chain(self.regions.iter().flat_map(PlayRegion::edges));
+        let lines: String = edges.flat_map(|edge| [edge, "\n"]).collect();
         Ok(files::write_atomically(&self.edges_file, lines.as_bytes(), PLAIN_MODE)?)
     }
 
@@ -239,6 +242,9 @@ impl PlayCluster {
     /// # Errors
     /// When a process cannot be stopped.
     pub async fn shut_down(mut self) -> Result<()> {
+        for region in &mut self.regions {
+            region.stop().await?;
+        }
         self.process.stop().await?;
         // Restarted members have no clients left, so they need no graceful stop.
         for process in self.members.iter_mut().filter_map(|member| member.process.as_mut()) {
@@ -246,6 +252,15 @@ impl PlayCluster {
         }
         Ok(())
     }
+}
+
+async fn read_next_version(program: &Path) -> Result<String> {
+    ensure!(
+        program.is_file(),
+        "--next {}: there is no such program; give the file of another version of `shoal`",
+        program.display()
+    );
+    Ok(read_version(program).await)
 }
 
 /// The output of `program --version`; empty if that fails.

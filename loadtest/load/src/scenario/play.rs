@@ -1,23 +1,29 @@
 //! Parses a scenario file (PURE): a cluster, its load, a schedule of faults, and thresholds.
 pub mod faults;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Args, Parser};
 use serde::Deserialize;
 
-use self::faults::ScenarioFault;
+use self::faults::{FaultKind, ScenarioFault};
 use super::{EdgeUrl, RunScenario, UsageError, outputs::OutputArgs};
+use crate::units::parse_duration;
 
 /// Maximum nodes in a scenario's cluster.
 const NODES_MAX: u16 = 50;
+/// Most regions, and the longest round trip to one.
+const REGIONS_MAX: usize = 8;
+const ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
 /// Largest scenario file, in bytes.
 pub const FILE_BYTES_MAX: u64 = 256 * 1024;
 /// Placeholder flags for a load whose edges and origin are not known yet.
 const PLACEHOLDER_FLAGS: [&str; 2] = ["--edge=http://127.0.0.1:1", "--origin=http://127.0.0.1:1"];
 
 /// The built-in scenarios: name and content.
-pub const BUILT_IN_SCENARIOS: [(&str, &str); 14] = [
+pub const BUILT_IN_SCENARIOS: [(&str, &str); 15] = [
     ("quick-look", include_str!("../../../scenarios/quick-look.toml")),
     ("cdn-offload", include_str!("../../../scenarios/cdn-offload.toml")),
     ("flash-crowd", include_str!("../../../scenarios/flash-crowd.toml")),
@@ -28,6 +34,7 @@ pub const BUILT_IN_SCENARIOS: [(&str, &str); 14] = [
     ("origin-budget", include_str!("../../../scenarios/origin-budget.toml")),
     ("rolling-upgrade", include_str!("../../../scenarios/rolling-upgrade.toml")),
     ("partition", include_str!("../../../scenarios/partition.toml")),
+    ("regions", include_str!("../../../scenarios/regions.toml")),
     ("lost-quorum", include_str!("../../../scenarios/lost-quorum.toml")),
     ("full-disk", include_str!("../../../scenarios/full-disk.toml")),
     ("losses", include_str!("../../../scenarios/losses.toml")),
@@ -124,6 +131,9 @@ pub struct ScenarioCluster {
     pub origin_work_ms: Option<u64>,
     /// The site's `budget` table. If set, a first run without the budget becomes the baseline.
     pub budget: Option<toml::Value>,
+    /// The child clusters by name, each with the round trip to this one, such as `50ms`. They get the load.
+    #[serde(default)]
+    pub regions: BTreeMap<String, String>,
 }
 
 #[derive(Deserialize)]
@@ -178,6 +188,11 @@ impl PlayScenario {
             keys.insert(key.to_owned(), on.unwrap_or_else(|_| toml::Value::String(value.into())));
         }
         let faults = faults::read(&fault, &cluster).map_err(usage_error)?;
+        if !cluster.regions.is_empty() && faults.iter().any(|it| it.kind == FaultKind::Partition) {
+            return Err(usage_error(
+                "a partition needs a cluster without regions; use cut-region".into(),
+            ));
+        }
         let flags = keys.iter().filter_map(|(key, value)| to_flag(key, value));
         let flags: Vec<String> = flags.chain(PLACEHOLDER_FLAGS.map(str::to_owned)).collect();
         let load = RunScenario::from_flags(flags.iter());
@@ -223,8 +238,29 @@ impl ScenarioCluster {
         super_nodes.chain((0..self.nodes).map(|at| format!("node-{at}")))
     }
 
+    /// The regions, each with its round trip.
+    ///
+    /// # Errors
+    /// When a name or a time is invalid.
+    pub fn list_regions(&self) -> Result<Vec<(&str, Duration)>, String> {
+        if self.regions.len() > REGIONS_MAX {
+            return Err(format!("cluster.regions has more than {REGIONS_MAX} entries"));
+        }
+        let regions = self.regions.iter().map(|(name, text)| {
+            let is_name = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric());
+            let time = parse_duration(text).ok().filter(|it| is_name && *it <= ROUND_TRIP_MAX);
+            let expected = "a name of letters and digits, and a round trip of up to 1s";
+            let time = time.ok_or_else(|| {
+                format!("cluster.regions has {name} = {text:?}; expected {expected}")
+            });
+            Ok((name.as_str(), time?))
+        });
+        regions.collect()
+    }
+
     fn check(&self) -> Result<(), String> {
         let Self { super_nodes, nodes, .. } = self;
+        self.list_regions()?;
         if ![1, 3, 5, 7].contains(super_nodes) {
             return Err(format!("cluster.super_nodes is {super_nodes}; expected 1, 3, 5 or 7"));
         }
@@ -282,6 +318,9 @@ mod tests {
         assert!(fault("1s", "node-2").contains("node-0 to node-1"), "{}", fault("1s", "node-2"));
         assert!(fault("2m", "node-1").contains("after the load's end"));
         assert!(fault("x", "node-1").contains("fault 1: at:"));
+        assert!(error_for("regions.eu = '1h'\n").contains("cluster.regions has eu"));
+        let cut = "regions.eu = '5ms'\n[[fault]]\nat = '1s'\nfor = '1s'\nkind = 'cut-region'\nmember = 'us'\n";
+        assert!(error_for(cut).contains("expected one of cluster.regions"));
         let even = SMALL.replace("super_nodes = 3", "super_nodes = 2");
         assert!(read(&even).unwrap_err().to_string().contains("1, 3, 5 or 7"));
     }

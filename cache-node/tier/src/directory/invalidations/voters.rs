@@ -109,7 +109,7 @@ impl Directory {
 
     /// Returns the replies of at least a majority. A voter of an earlier version counts as the default
     /// reply.
-    async fn call_voters<T: Default, F>(
+    pub(in crate::directory) async fn call_voters<T: Default, F>(
         &self,
         call: impl Fn(SuperNodeClient) -> F,
     ) -> Result<Vec<T>, RpcError>

@@ -14,8 +14,6 @@ use super::super::environment::SuperNodeEnv;
 use super::{deliver, witnessed};
 use crate::fences::{FenceRule, Matcher};
 
-const RELEASES_WITHOUT_DEPLOYMENTS: [&str; 4] = ["0.1.", "0.2.", "0.3.", "0.4."];
-
 impl SuperNode {
     /// Commits a fence for a call that this super-node has received, and waits at most `wait_ms` for the members.
     ///
@@ -29,10 +27,8 @@ impl SuperNode {
 /// PURE. Makes a deployment a plain purge of its site while a member may run release 0.4 or earlier. A replica
 /// of that release would record it as one, and then differ from the others. Any member may become a replica.
 fn fit_to_members(fenced: &FenceRule, members: impl FnOnce() -> Vec<Member>) -> FenceRule {
-    let is_earlier = |member: &Member| {
-        (member.up || member.voter || !member.caches())
-            && RELEASES_WITHOUT_DEPLOYMENTS.iter().any(|it| member.version.starts_with(it))
-    };
+    let is_earlier =
+        |member: &Member| (member.up || member.voter || !member.caches()) && member.is_before_0_5();
     match &fenced.matcher {
         Matcher::Deployment(site, _) if members().iter().any(is_earlier) => {
             FenceRule { matcher: Matcher::Site(site.clone()), soft: false }
@@ -78,6 +74,19 @@ pub(in super::super) async fn purge(
         }
     };
     Ok(v1::PurgeReply { position, nodes_acknowledged, nodes_expired, pins })
+}
+
+/// Waits until no member can serve what the applied fences up to `position` cover.
+///
+/// # Errors
+/// When too few witnesses confirm them.
+pub(in super::super) async fn wait_for_members(
+    env: &impl SuperNodeEnv,
+    position: u64,
+) -> Result<(), RpcError> {
+    let until_ms = env.now_ms() + env.timing().confirm_ms();
+    deliver::confirm_everywhere(env, position).await;
+    witnessed::confirm_fence(env, position, until_ms).await.map(drop)
 }
 
 #[cfg(test)]

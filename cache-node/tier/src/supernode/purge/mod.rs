@@ -27,7 +27,7 @@ mod writes;
 
 pub(super) use absences::Absences;
 pub(super) use blockers::watch_confirmations;
-pub(super) use commit::purge;
+pub(super) use commit::{purge, wait_for_members};
 pub(super) use deliver::{confirm, take_new_fences};
 pub(super) use witnessed::wait_for_half;
 pub(super) use writes::{UnfencedWrites, find_cached, record_fill};

@@ -35,6 +35,8 @@ pub enum FaultKind {
     Restart,
     /// Cuts members off from all other members, in both directions.
     Partition,
+    /// The link between a region and its parent carries nothing.
+    CutRegion,
     /// The origin's replies are delayed.
     SlowOrigin,
     /// Some of the origin's replies are errors.
@@ -51,7 +53,7 @@ impl FaultKind {
         match self {
             Self::Kill | Self::Resume | Self::Restart => "member!",
             Self::Pause => "member! for",
-            Self::Partition => "member! for!",
+            Self::Partition | Self::CutRegion => "member! for!",
             Self::SlowOrigin => "for! latency!",
             Self::OriginErrors => "for! status share",
             Self::OriginDown => "for!",
@@ -211,6 +213,10 @@ fn parse_members(
 
 fn check_member(name: &str, kind: FaultKind, cluster: &ScenarioCluster) -> Result<(), String> {
     match (name, kind) {
+        (_, FaultKind::CutRegion) if cluster.regions.contains_key(name) => Ok(()),
+        (_, FaultKind::CutRegion) => {
+            Err(format!("member is {name:?}; expected one of cluster.regions"))
+        }
         _ if cluster.members().any(|member| member == name) => Ok(()),
         ("all", FaultKind::Restart) => Ok(()),
         // The disk is created before the load starts, so the member must be known by then.
@@ -249,6 +255,7 @@ mod tests {
         origin_workers: None,
         origin_work_ms: None,
         budget: None,
+        regions: std::collections::BTreeMap::new(),
     };
 
     fn parse_one(text: &str) -> Result<ScenarioFault, String> {

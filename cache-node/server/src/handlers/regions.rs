@@ -1,0 +1,130 @@
+//! Answers the requests of a site's regions: for its feed of purges, and for content with its labels.
+//!
+//! Invariants: only a token that the site lists gets either. No request for the feed reaches an origin.
+
+use http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
+use http::{HeaderMap, HeaderValue, StatusCode};
+use shoal_http::caching::downstream;
+use shoal_http::keys::{label, parent_labels};
+use shoal_http::message::chain;
+use shoal_http::message::feed::{FEED_HEADER, FeedQuery};
+use shoal_objects::{Fetched, Want, build_labels};
+use shoal_proto::{Labels, RpcError};
+
+use super::purge::find_bearer;
+use crate::Edge;
+use crate::regions::RegionCredential;
+use crate::request::settled::RequestView;
+use crate::response::respond::Reply;
+
+/// Whether one of the site's regions has sent a request.
+#[inline]
+pub(crate) fn is_from_region(edge: &Edge, request: &RequestView<'_>) -> bool {
+    let is_listed = || {
+        let proof = chain::find_region_proof(&request.headers)?;
+        edge.regions.as_ref()?.identify(&request.site, RegionCredential::Proof(proof))
+    };
+    !request.site.regions.is_empty() && is_listed().is_some()
+}
+
+/// The labels for a region's copy of a response. They wait in its extensions until the filters have run.
+#[derive(Clone)]
+pub(crate) struct RegionLabels(Labels);
+
+impl RegionLabels {
+    /// The labels of the requested URL, if a region has requested it. They also apply if this cluster stores
+    /// nothing.
+    pub(crate) fn from_request(
+        edge: &Edge,
+        request: &RequestView<'_>,
+        want: &Want,
+    ) -> Option<Self> {
+        is_from_region(edge, request).then(|| {
+            let mut labels = build_labels(&edge.secret, want, &HeaderMap::new());
+            labels.hashes.push(label::variants_label(&edge.secret, want.site.name(), &want.key));
+            Self(labels)
+        })
+    }
+
+    /// Adds the labels of the response; `None` if those are unknown.
+    pub(crate) fn add_response(
+        self,
+        edge: &Edge,
+        request: &RequestView<'_>,
+        fetched: &Fetched,
+    ) -> Option<Self> {
+        let site = &request.site;
+        let mut labels = match fetched {
+            Fetched::Object(object) if object.head.labels.hashes.is_empty() => return None,
+            Fetched::Object(object) => object.head.labels.clone(),
+            Fetched::Pass(response) => {
+                label::hash_tags(&edge.secret, site.name(), (&response.headers, &site.rules.tags))
+            }
+        };
+        // Nothing is dropped here: the region treats too many labels like none.
+        labels.hashes.extend(self.0.hashes);
+        labels.hashes.sort_unstable();
+        labels.hashes.dedup();
+        Some(Self(labels))
+    }
+}
+
+/// Tells other clusters what they must know about a filtered response: its labels, and whether it is stale.
+pub(crate) fn describe_for_child(
+    edge: &Edge,
+    request: &RequestView<'_>,
+    is_stale: bool,
+    reply: &mut Reply,
+) {
+    let labels = reply.response.extensions_mut().remove::<RegionLabels>();
+    let headers = reply.response.headers_mut();
+    // A node that is cut off may have missed a purge that the region has confirmed.
+    let may_be_purged = labels.is_some()
+        && edge.regions.as_ref().is_some_and(|it| !it.directory.knows_all_purges());
+    if let Some(RegionLabels(labels)) = labels {
+        parent_labels::write(&labels, headers);
+    }
+    if may_be_purged || chain::is_stale_from_parent(headers) {
+        // The site's `response_headers` may have given it a lifetime.
+        downstream::mark_stale(&request.site, headers);
+    }
+    if may_be_purged || (is_stale && chain::is_from_child(&request.headers)) {
+        chain::mark_stale_for_child(headers);
+    }
+}
+
+/// Answers a request for the site's feed.
+pub(crate) async fn serve_feed(edge: &Edge, request: &RequestView<'_>) -> Reply {
+    let mut reply = match read_feed(edge, request).await {
+        Ok(page) => Reply::document(StatusCode::OK, "application/json", page, "detail=feed"),
+        Err((status, detail)) => Reply::refused(status, detail),
+    };
+    let is_challenge = reply.response.status() == StatusCode::UNAUTHORIZED;
+    let headers = reply.response.headers_mut();
+    headers.insert(FEED_HEADER, HeaderValue::from_static("1"));
+    headers.extend(is_challenge.then(|| (WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"))));
+    reply
+}
+
+async fn read_feed(
+    edge: &Edge,
+    request: &RequestView<'_>,
+) -> Result<String, (StatusCode, &'static str)> {
+    const UNLISTED: &str =
+        "list the token's name in the site's regions, and give it the scope follow";
+    let token = request.headers.get(AUTHORIZATION).and_then(find_bearer);
+    let token = token.ok_or((StatusCode::UNAUTHORIZED, "no token"))?;
+    let find_region = || {
+        let regions = edge.regions.as_ref()?;
+        let site = edge.sites.with(|sites| sites.get(request.site.name()))?;
+        Some((regions, regions.identify(&site, RegionCredential::Token(token))?, site))
+    };
+    let (regions, region, site) = find_region().ok_or((StatusCode::FORBIDDEN, UNLISTED))?;
+    let query = FeedQuery::from_target(&request.target);
+    let query = query.ok_or((StatusCode::BAD_REQUEST, "invalid query"))?;
+    let page = regions.read_feed(&site, region, query).await;
+    page.and_then(|page| serde_json::to_string(&page).map_err(RpcError::bug)).map_err(|error| {
+        tracing::info!(site = site.name(), %error, "a region got no purges");
+        (StatusCode::SERVICE_UNAVAILABLE, "no quorum, or too few nodes confirm purges")
+    })
+}
