@@ -97,7 +97,10 @@ fn route_and_answer(
     if feed::is_feed(&settled.target) {
         let (edge, settled) = (Arc::clone(edge), settled.into_owned());
         return Either::Right(Box::pin(async move {
-            finisher.finish(&edge, regions::serve_feed(&edge, &settled).await)
+            let reply = regions::serve_feed(&edge, &settled).await;
+            // The wait for a purge is no latency.
+            finisher.start = clock::monotonic();
+            finisher.finish(&edge, reply)
         }));
     }
     let is_purge = admission::is_edge_purge(&settled.site, &settled.method);

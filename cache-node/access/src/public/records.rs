@@ -178,7 +178,9 @@ impl PublicRecords {
         record: &PublicRecord,
     ) {
         let BaseRequest { site, target, client_authority, .. } = &*request.base;
-        let Some(body) = record.encode().map(Bytes::from) else { return };
+        let Some(body) = record.encode().filter(|_| !record.is_stale).map(Bytes::from) else {
+            return;
+        };
         let request = Want::new(
             Arc::clone(site),
             Arc::default(),

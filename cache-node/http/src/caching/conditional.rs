@@ -16,7 +16,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use shoal_proto::{Header, ObjectHead};
 
 use super::vary;
-use crate::message::chain::has_stale_mark;
+use crate::message::chain::{CACHE_STATUS, has_stale_mark};
 use crate::message::digest::{self, DIGEST_HEADERS};
 use crate::message::store_headers::describes_error;
 use crate::message::{date, hop};
@@ -226,6 +226,10 @@ pub fn demands_version(request: &HeaderMap) -> bool {
 pub fn not_modified_headers(stored: &[Header]) -> HeaderMap {
     let mut headers = hop::from_stored(stored);
     hop::retain(&mut headers, |name| NOT_MODIFIED_KEEPS.contains(name));
+    // The next cluster must not take the `304` for a confirmation by the origin.
+    for mark in stored.iter().filter(|header| has_stale_mark(header)) {
+        hop::set(&mut headers, CACHE_STATUS, &mark.value);
+    }
     headers
 }
 

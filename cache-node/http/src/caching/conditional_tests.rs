@@ -273,3 +273,12 @@ proptest::proptest! {
         range_applies(&lines, &held);
     }
 }
+
+#[test]
+fn a_parents_stale_mark_passes_through_a_304_and_ends_with_the_next() {
+    let stale = "etag: \"1\" | cache-status: shoal-0; hit; shoal-stale";
+    let stored = hop::to_stored(&headers(stale));
+    assert_eq!(not_modified_headers(&stored), headers(stale));
+    let renewed = merge_not_modified(&stored, &headers("etag: \"1\"")).unwrap();
+    assert_eq!(hop::from_stored(&renewed), headers("etag: \"1\""));
+}

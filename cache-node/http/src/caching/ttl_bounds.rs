@@ -174,6 +174,12 @@ mod tests {
     }
 
     #[test]
+    fn a_parents_stale_response_gets_no_lifetime() {
+        let sent = "cache-control: max-age=0 | cache-status: shoal-0; hit; shoal-stale, shoal; hit";
+        assert_eq!(bound(INDEX, "", 200, sent), headers(sent));
+    }
+
+    #[test]
     fn other_caches_learn_the_key_of_a_response_that_gets_the_sites_lifetime() {
         let keys = format!("{INDEX}\nkey.headers = [\"x-token\"]");
         let expected = "cache-control: max-age=10 | vary: x-token | vary: Authorization, Cookie";

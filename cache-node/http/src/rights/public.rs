@@ -21,6 +21,7 @@ use crate::caching::freshness::is_confirmed_per_use;
 use crate::caching::vary;
 use crate::config::access::OutagePolicy;
 use crate::hash::to_key;
+use crate::message::chain::is_stale_from_parent;
 use crate::message::hop::{self, HeaderLookup};
 use crate::message::resume::ResponseHead;
 use crate::rewrite::follow::{ContentSource, RedirectTarget};
@@ -114,6 +115,9 @@ pub struct PublicRecord {
     /// The labels of the content. The record's object gets them too, so that a purge by tag covers it.
     #[serde(skip)]
     pub labels: Labels,
+    /// A parent cluster has answered from a stale copy. Storing the record would extend that.
+    #[serde(skip)]
+    pub is_stale: bool,
     headers: Vec<(String, String)>,
     length: Option<u64>,
     is_linked: bool,
@@ -161,7 +165,8 @@ impl PublicRecord {
         let place = source.target().map(|it| it.place);
         let outage_limit_ms = source.target().and_then(|it| it.outage_limit_ms);
         let is_linked = source == ContentSource::Linked;
-        Self { headers, length, is_linked, place, outage_limit_ms, ..Self::default() }
+        let is_stale = is_stale_from_parent(response);
+        Self { headers, length, is_linked, place, outage_limit_ms, is_stale, ..Self::default() }
     }
 
     /// Describes a document together with its body; `None` if that is not text.

@@ -99,6 +99,8 @@ pub(crate) async fn serve_feed(edge: &Edge, request: &RequestView<'_>) -> Reply 
         Ok(page) => Reply::document(StatusCode::OK, "application/json", page, "detail=feed"),
         Err((status, detail)) => Reply::refused(status, detail),
     };
+    // Other alerts report a tier that fails.
+    reply.failed = false;
     let is_challenge = reply.response.status() == StatusCode::UNAUTHORIZED;
     let headers = reply.response.headers_mut();
     headers.insert(FEED_HEADER, HeaderValue::from_static("1"));

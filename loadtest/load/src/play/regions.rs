@@ -103,7 +103,8 @@ impl PlayCluster {
     async fn check_regions_follow(&self) -> Result<()> {
         let mut current = 0;
         for admin in self.admins() {
-            let status = gather::fetch_status((admin, &Trust::System), STATUS_DEADLINE).await?;
+            let status = gather::fetch_status((admin, &Trust::System), STATUS_DEADLINE).await;
+            let status = status.map_err(anyhow::Error::msg)?;
             current += status.regions.iter().filter(|region| region.state == "current").count();
         }
         ensure!(current >= self.regions.len(), "only {current} regions follow their parent");
