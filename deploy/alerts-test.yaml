@@ -76,6 +76,7 @@ tests:
       - {alertname: ShoalNoLeader, eval_time: 8h, exp_alerts: []}
       - {alertname: ShoalWithoutTier, eval_time: 8h, exp_alerts: []}
       - {alertname: ShoalPurgesFail, eval_time: 8h, exp_alerts: []}
+      - {alertname: ShoalRegionBehind, eval_time: 8h, exp_alerts: []}
       - {alertname: ShoalLeaderChanges, eval_time: 8h, exp_alerts: []}
       - {alertname: ShoalIndexMismatch, eval_time: 8h, exp_alerts: []}
       - {alertname: ShoalIndexBehind, eval_time: 8h, exp_alerts: []}
@@ -297,6 +298,22 @@ tests:
               summary: Purges fail in a
               description: '2 nodes cannot confirm a purge; `shoal status` names them.'
       - {alertname: ShoalPurgesFail, eval_time: 11m, exp_alerts: []}
+  - name: ShoalRegionBehind, also when another node takes over, but not for a moment
+    interval: 1m
+    input_series:
+      - {series: 'shoal_region_behind_seconds{cluster="a", pod="n0", site="s", region="eu"}', values: '0 40 0 0 60 stale'}
+      - {series: 'shoal_region_behind_seconds{cluster="a", pod="n1", site="s", region="eu"}', values: '_x5 120 180 0x5'}
+      - {series: 'shoal_region_behind_seconds{cluster="a", pod="n0", site="s", region="us"}', values: '7x12'}
+    alert_rule_test:
+      - {alertname: ShoalRegionBehind, eval_time: 1m, exp_alerts: []}
+      - alertname: ShoalRegionBehind
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {cluster: a, site: s, region: eu, severity: critical}
+            exp_annotations:
+              summary: Region eu of site s is behind
+              description: It has confirmed no purge for 2m 0s, so the site's purges fail.
+      - {alertname: ShoalRegionBehind, eval_time: 8m, exp_alerts: []}
   - name: ShoalMemberLost
     interval: 1m
     input_series:

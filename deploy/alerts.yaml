@@ -166,6 +166,13 @@ groups:
         annotations:
           summary: Purges fail in {{ $labels.cluster }}
           description: '{{ $value }} nodes cannot confirm a purge; `shoal status` names them.'
+      - alert: ShoalRegionBehind
+        expr: max by (namespace, cluster, site, region) (shoal_region_behind_seconds) > 30
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Region {{ $labels.region }} of site {{ $labels.site }} is behind
+          description: It has confirmed no purge for {{ $value | humanizeDuration }}, so the site's purges fail.
       - alert: ShoalLeaderChanges
         expr: max by (namespace, cluster) (increase(shoal_index_leader_changes_total[15m])) > 5
         labels: {severity: warning}

@@ -244,6 +244,21 @@ SITES_BOARD = ("shoal-sites", "Shoal: sites", "site", [
                [(rate("shoal_origin_limited_total", "limit"), "{{limit}}")],
                "Requests that were not sent to an origin. Clients get a stale copy or 503."),
     ]),
+    ("Do purges reach every region?", [
+        graph("Time behind", "s", [
+            (f"max by (site, region) (shoal_region_behind_seconds{SITE})", "{{site}}: {{region}}"),
+            (f"max by (site) (shoal_parent_behind_seconds{SITE})", "{{site}}: from its parent")],
+            "Time since a region, or this cluster, last had all purges of its parent. "
+            "ShoalRegionBehind fires above 30 s.", reach=30, empty="No regions"),
+        graph("Unconfirmed purges", "short",
+              [(f"max by (site, region) (shoal_region_pending_purges{SITE})",
+                "{{site}}: {{region}}")],
+              "Purges and writes that a region has yet to confirm. It catches up by itself.",
+              reach=10, empty="No regions"),
+        events("Failed webhooks, all sites", "reqps",
+               [(rate("shoal_purge_webhook_failures_total", ""), "purges")],
+               "Purges whose webhook failed in every attempt. A CDN in front may keep the old content."),
+    ]),
 ])
 
 NODES = ("shoal-nodes", "Shoal: nodes", "pod", [

@@ -82,6 +82,15 @@ fn route_and_answer(
     if let Some(reply) = health::reply(edge, &request) {
         return finisher.finish_now(edge, &request, reply);
     }
+    if feed::is_feed(request.uri().path()) {
+        let (edge, asked) = (Arc::clone(edge), regions::FeedRequest::new(edge, &request));
+        return Either::Right(Box::pin(async move {
+            let reply = asked.answer(&edge).await;
+            // The wait for a purge is no latency.
+            finisher.start = clock::monotonic();
+            finisher.finish(&edge, reply)
+        }));
+    }
     let arrived = ArrivedRequest::from_hyper(edge, &request, connection);
     let (settled, signed) = match arrived.and_then(|arrived| SettledRequest::new(edge, arrived)) {
         Ok(settled) => settled,
@@ -94,15 +103,6 @@ fn route_and_answer(
             return finisher.finish_now(edge, &request, reply);
         }
     };
-    if feed::is_feed(&settled.target) {
-        let (edge, settled) = (Arc::clone(edge), settled.into_owned());
-        return Either::Right(Box::pin(async move {
-            let reply = regions::serve_feed(&edge, &settled).await;
-            // The wait for a purge is no latency.
-            finisher.start = clock::monotonic();
-            finisher.finish(&edge, reply)
-        }));
-    }
     let is_purge = admission::is_edge_purge(&settled.site, &settled.method);
     if edge.signing_keys.is_outdated(&settled.site) && !waits.signing_keys && !is_purge {
         let site = Arc::clone(&settled.site);

@@ -147,6 +147,24 @@ def most_nodes_killed(stage):
 
 
 @contextlib.contextmanager
+def absent_region(stage):
+    """Three sites: one's region never calls, one has no token for its parent, one's webhook fails."""
+    demo, node = stage.demo, stage.demo.nodes[0]
+    sites = {"top": {"regions": ["eu"]}, "below": {"parent_token": "missing"},
+             "hooked": {"purge_webhook": {"url": f"{demo.origin}/o/1/hook?status=403"}}}
+    for name, keys in sites.items():
+        site = {"hosts": [f"{name}.example.com"], "origin": demo.origin, **keys}
+        status, answer = demo.control(node, f"/v1/sites/{name}", site, method="PUT")
+        if status != 200:
+            raise Trouble(f"a site was refused: {answer}")
+    purges = {"purges": [{"site": "top"}, {"site": "hooked"}]}
+    with again_and_again(lambda _: demo.control(node, "/v1/purge", purges), every=5):
+        yield
+    for name in sites:
+        demo.control(node, f"/v1/sites/{name}", None, method="DELETE")
+
+
+@contextlib.contextmanager
 def lonely_node(stage):
     """A node starts with an empty disk, and its only way to the tier is a link that is cut."""
     host, port = stage.demo.leader().address.rsplit(":", 1)
@@ -599,6 +617,7 @@ NODES = [
     (lost_node, ["ShoalMemberLost", "ShoalMemberNotScraped"],
      "a node is killed and does not come back"),
     (most_nodes_killed, ["ShoalPurgesFail"], "all nodes but one are killed"),
+    (absent_region, ["ShoalRegionBehind"], "a site lists a region that never calls"),
     (short_pin, ["ShoalPinHasTooFewCopies"], "a node is killed that keeps one of three copies"),
     (bad_line, ["ShoalBadPeer"], "a line between nodes that turns over bits"),
     (slow_line, [], "a line between nodes that carries 200 KiB/s"),

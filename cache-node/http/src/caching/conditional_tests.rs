@@ -276,6 +276,7 @@ proptest::proptest! {
 
 #[test]
 fn a_parents_stale_mark_passes_through_a_304_and_ends_with_the_next() {
+    use crate::headers_tests::headers;
     let stale = "etag: \"1\" | cache-status: shoal-0; hit; shoal-stale";
     let stored = hop::to_stored(&headers(stale));
     assert_eq!(not_modified_headers(&stored), headers(stale));

@@ -2,18 +2,22 @@
 //!
 //! Invariants: only a token that the site lists gets either. No request for the feed reaches an origin.
 
+use std::sync::Arc;
+
 use http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
-use http::{HeaderMap, HeaderValue, StatusCode};
+use http::{HeaderMap, HeaderValue, Request, StatusCode};
 use shoal_http::caching::downstream;
 use shoal_http::keys::{label, parent_labels};
 use shoal_http::message::chain;
 use shoal_http::message::feed::{FEED_HEADER, FeedQuery};
+use shoal_http::site::Site;
 use shoal_objects::{Fetched, Want, build_labels};
 use shoal_proto::{Labels, RpcError};
 
 use super::purge::find_bearer;
 use crate::Edge;
 use crate::regions::RegionCredential;
+use crate::request::route::{self, RouteRejection};
 use crate::request::settled::RequestView;
 use crate::response::respond::Reply;
 
@@ -93,40 +97,52 @@ pub(crate) fn describe_for_child(
     }
 }
 
-/// Answers a request for the site's feed.
-pub(crate) async fn serve_feed(edge: &Edge, request: &RequestView<'_>) -> Reply {
-    let mut reply = match read_feed(edge, request).await {
-        Ok(page) => Reply::document(StatusCode::OK, "application/json", page, "detail=feed"),
-        Err((status, detail)) => Reply::refused(status, detail),
-    };
-    // Other alerts report a tier that fails.
-    reply.failed = false;
-    let is_challenge = reply.response.status() == StatusCode::UNAUTHORIZED;
-    let headers = reply.response.headers_mut();
-    headers.insert(FEED_HEADER, HeaderValue::from_static("1"));
-    headers.extend(is_challenge.then(|| (WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"))));
-    reply
+/// A request for a site's feed. None of the site's rules for paths and queries applies to it.
+pub(crate) struct FeedRequest {
+    site: Option<Arc<Site>>,
+    authorization: Option<HeaderValue>,
+    query: Option<FeedQuery>,
 }
 
-async fn read_feed(
-    edge: &Edge,
-    request: &RequestView<'_>,
-) -> Result<String, (StatusCode, &'static str)> {
-    const UNLISTED: &str =
-        "list the token's name in the site's regions, and give it the scope follow";
-    let token = request.headers.get(AUTHORIZATION).and_then(find_bearer);
-    let token = token.ok_or((StatusCode::UNAUTHORIZED, "no token"))?;
-    let find_region = || {
-        let regions = edge.regions.as_ref()?;
-        let site = edge.sites.with(|sites| sites.get(request.site.name()))?;
-        Some((regions, regions.identify(&site, RegionCredential::Token(token))?, site))
-    };
-    let (regions, region, site) = find_region().ok_or((StatusCode::FORBIDDEN, UNLISTED))?;
-    let query = FeedQuery::from_target(&request.target);
-    let query = query.ok_or((StatusCode::BAD_REQUEST, "invalid query"))?;
-    let page = regions.read_feed(&site, region, query).await;
-    page.and_then(|page| serde_json::to_string(&page).map_err(RpcError::bug)).map_err(|error| {
-        tracing::info!(site = site.name(), %error, "a region got no purges");
-        (StatusCode::SERVICE_UNAVAILABLE, "no quorum, or too few nodes confirm purges")
-    })
+impl FeedRequest {
+    pub(crate) fn new<B>(edge: &Edge, request: &Request<B>) -> Self {
+        Self {
+            site: route::find_site(edge, request),
+            authorization: request.headers().get(AUTHORIZATION).cloned(),
+            query: request
+                .uri()
+                .path_and_query()
+                .and_then(|it| FeedQuery::from_target(it.as_str())),
+        }
+    }
+
+    pub(crate) async fn answer(self, edge: &Edge) -> Reply {
+        let mut reply = match self.read_page(edge).await {
+            Ok(page) => Reply::document(StatusCode::OK, "application/json", page, "detail=feed"),
+            // Other alerts report a tier that fails.
+            Err((status, detail)) => Reply { failed: false, ..Reply::refused(status, detail) },
+        };
+        let is_challenge = reply.response.status() == StatusCode::UNAUTHORIZED;
+        let headers = reply.response.headers_mut();
+        headers.insert(FEED_HEADER, HeaderValue::from_static("1"));
+        headers
+            .extend(is_challenge.then(|| (WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"))));
+        reply
+    }
+
+    async fn read_page(self, edge: &Edge) -> Result<String, RouteRejection> {
+        const UNLISTED: &str =
+            "list the token's name in the site's regions, and give it the scope follow";
+        let site = self.site.ok_or((edge.config.unknown_host, "unknown host"))?;
+        let token = self.authorization.as_ref().and_then(find_bearer);
+        let token = RegionCredential::Token(token.ok_or((StatusCode::UNAUTHORIZED, "no token"))?);
+        let found = edge.regions.as_ref().and_then(|it| Some((it, it.identify(&site, token)?)));
+        let (regions, region) = found.ok_or((StatusCode::FORBIDDEN, UNLISTED))?;
+        let query = self.query.ok_or((StatusCode::BAD_REQUEST, "invalid query"))?;
+        let page = regions.read_feed(&site, region, query).await;
+        page.and_then(|page| serde_json::to_string(&page).map_err(RpcError::bug)).map_err(|error| {
+            tracing::info!(site = site.name(), %error, "a region got no purges");
+            (StatusCode::SERVICE_UNAVAILABLE, "no quorum, or too few nodes confirm purges")
+        })
+    }
 }
