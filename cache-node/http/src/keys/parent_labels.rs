@@ -15,7 +15,7 @@ use shoal_proto::limits::{LABELS_MAX, PORTABLE_LABELS_MAX};
 use shoal_proto::{Labels, ObjectKey};
 
 use super::label::variants_label;
-use crate::hash::add_part;
+use crate::hash::add_field;
 use crate::message::hop;
 
 /// Labels of 16 hexadecimal digits each, after [`EVERY_TAG`] if that applies. It is neither stored nor sent
@@ -32,8 +32,8 @@ const WITH_PARENT_MAX: usize = LABELS_MAX - 2 * PORTABLE_LABELS_MAX;
 pub fn derive_key(secret: &[u8; 32], site: &str, label: Option<u64>) -> ObjectKey {
     let mut hasher = blake3::Hasher::new_keyed(secret);
     let label = label.map(u64::to_le_bytes);
-    for part in [&b"label of a parent"[..], site.as_bytes(), label.as_ref().map_or(&[], |it| it)] {
-        add_part(&mut hasher, part);
+    for field in [&b"label of a parent"[..], site.as_bytes(), label.as_ref().map_or(&[], |it| it)] {
+        add_field(&mut hasher, field);
     }
     ObjectKey::new(*hasher.finalize().as_bytes())
 }

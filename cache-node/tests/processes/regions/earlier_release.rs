@@ -6,7 +6,7 @@ use serde_json::json;
 use shoal_http::message::feed::FEED_PATH;
 
 use super::rig::{
-    DEADLINE, describe, purge, read, report_purge, set_site, start_origin, start_region, store,
+    DEADLINE, add_token, describe, purge, read, report_purge, set_site, start_origin, store,
     until_regions_follow,
 };
 use crate::common::{turn, until};
@@ -69,10 +69,10 @@ fn a_node_of_release_0_4_causes_no_false_success() {
         let set = parent.control("node-0", &["site", "set", "default", "regions=[\"eu\"]"]);
         (set.code == Some(0)).then_some(())
     });
-    let (eu, _) = start_region(&parent, "eu", 2, &[]);
+    add_token(&parent, "eu", "follow");
+    let eu = describe(folder.path(), "eu", parent.edge_url(0), &[]).members(1, 2).start();
     eu.stop_member("node-1");
-    let config = std::fs::read_to_string(eu.config_file("node-1")).unwrap();
-    std::fs::write(eu.config_file("node-1"), config.replace("parent_token = \"eu\"", "")).unwrap();
+    set_site(&eu, &["parent_token=eu"]);
     let _old = [&parent, &eu].map(|cluster| {
         let old = cluster.launch_program("node-1", &find_release());
         cluster.until_ready("node-1");

@@ -65,6 +65,17 @@ fn check_fill(parent: &Cluster, region: &Cluster, origin: &ScriptedOrigin, pages
     assert_eq!((read(region, 0, 0).0, store(region, 0, 0)), (version, version));
 }
 
+/// A region's pin outlasts other purges, but not its own.
+fn check_pin(parent: &Cluster, region: &Cluster) {
+    let pin = json!({ "name": format!("{}/plain/0", region.edge_url(0)), "id": "a", "copies": 1 });
+    region.call("node-0", "POST", "/v1/pins", &pin);
+    let has_state =
+        |state: &str| region.call("node-0", "GET", "/v1/pins/a", &json!({}))["state"] == state;
+    until("the pin is ready", DEADLINE, || has_state("ready").then_some(()));
+    assert!(report_purge(parent, &["{}/plain/2"])["error"].is_null() && has_state("ready"));
+    assert!(report_purge(parent, &["{}/plain/0"])["error"].is_null() && has_state("purged"));
+}
+
 /// Neither visitors nor other tokens get the feed or labels, and the origin gets no credentials.
 fn check_access(parent: &Cluster, region: &Cluster, origin: &ScriptedOrigin) {
     add_token(parent, "unlisted", "follow");
@@ -105,6 +116,7 @@ fn purges_and_writes_reach_every_region_and_nothing_else_does() {
     until_regions_follow(&parent);
     check_kinds(&parent, &[&eu, &us], &pages);
     check_fill(&parent, &eu, &origin, &pages);
+    check_pin(&parent, &us);
     check_access(&parent, &eu, &origin);
 
     let local = purge(&eu, &["{}/plain/1"]);
@@ -132,7 +144,7 @@ fn purges_and_writes_reach_every_region_and_nothing_else_does() {
 }
 
 #[test]
-fn a_region_that_is_cut_off_is_named_keeps_serving_and_catches_up() {
+fn a_region_that_is_severed_off_is_named_keeps_serving_and_catches_up() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let (origin, pages) = start_origin();
@@ -148,7 +160,7 @@ fn a_region_that_is_cut_off_is_named_keeps_serving_and_catches_up() {
     assert_eq!(store(&eu, 0, 2), version);
     store(&eu, 0, 0);
 
-    link.is_cut.store(true, SeqCst);
+    link.is_severed.store(true, SeqCst);
     assert_eq!(store(&eu, 0, 1), 0, "it is fetched from the origin");
     set_site(&parent, &["regions=[\"eu\", \"never\"]"]);
     pages.change(0);
@@ -171,15 +183,15 @@ fn a_region_that_is_cut_off_is_named_keeps_serving_and_catches_up() {
     assert!(parent.metric("node-0", "shoal_region_behind_seconds") >= 15.0);
     find(&eu, "parent_behind");
 
-    link.is_cut.store(false, SeqCst);
+    link.is_severed.store(false, SeqCst);
     set_site(&parent, &["regions=[\"eu\"]"]);
     until("the region catches up", DEADLINE, || (read(&eu, 0, 0).0 == 1).then_some(()));
     assert_eq!(read(&eu, 0, 2), (version, true), "catching up has purged too much");
 
-    link.is_cut.store(true, SeqCst);
+    link.is_severed.store(true, SeqCst);
     purge(&eu, &["{}/plain/1"]);
     assert_eq!(store(&eu, 0, 1), 0);
-    link.is_cut.store(false, SeqCst);
+    link.is_severed.store(false, SeqCst);
     pages.change(1);
     until("a purge succeeds", DEADLINE, || {
         report_purge(&parent, &["{}/plain/1"])["position"].as_u64()

@@ -44,7 +44,7 @@ impl PageStates {
     }
 }
 
-/// Starts an origin that changes a page on `PUT`, and tries to give its responses labels.
+/// Starts an origin that changes a page on `PUT`, and forges labels for all pages but the first.
 pub(super) fn start_origin() -> (ScriptedOrigin, Arc<PageStates>) {
     let states = Arc::<PageStates>::default();
     let pages = Arc::clone(&states);
@@ -65,9 +65,10 @@ pub(super) fn start_origin() -> (ScriptedOrigin, Arc<PageStates>) {
         thread::sleep(Duration::from_millis(request.earlier_requests as u64 % 4 * 10));
         let mut lines = format!(
             "ETag: \"{version}\"\nCache-Control: max-age=600, stale-if-error=600\n\
-             Content-Type: text/plain\nSurrogate-Key: tag-{}\nShoal-Labels: 0123456789abcdef",
+             Content-Type: text/plain\nSurrogate-Key: tag-{}",
             page % PAGES
         );
+        lines.extend((page > 0).then_some("\nShoal-Labels: 0123456789abcdef"));
         let folder = FOLDERS[page / PAGES];
         lines.extend((folder == "varying").then_some("\nVary: Accept-Language"));
         let length = if folder == "large" { LARGE_BYTES } else { 2_000 };
@@ -118,7 +119,7 @@ pub(super) fn store(cluster: &Cluster, node: usize, page: usize) -> u64 {
 #[derive(Default)]
 pub(super) struct LinkState {
     /// Bytes wait.
-    pub(super) is_cut: AtomicBool,
+    pub(super) is_severed: AtomicBool,
     /// A planted bug: the child confirms what it has applied, without waiting for its own regions.
     pub(super) confirms_early: AtomicBool,
 }
@@ -128,7 +129,7 @@ impl LinkState {
         thread::spawn(move || {
             let mut buffer = vec![0; 64 * 1024];
             while let Ok(length @ 1..) = from.read(&mut buffer) {
-                while self.is_cut.load(SeqCst) {
+                while self.is_severed.load(SeqCst) {
                     thread::sleep(Duration::from_millis(10));
                 }
                 let piece = &buffer[..length];

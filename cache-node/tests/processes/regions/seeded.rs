@@ -1,4 +1,4 @@
-//! Checks under cuts, kills and restores that no region serves a page after its purge has succeeded.
+//! Checks under partitions, kills and restores that no region serves a page after its purge has succeeded.
 //!
 //! Three clusters form a chain, and clients read at every node all the time. A seed orders the faults and
 //! chooses the purges; `REGION_SEEDS=7,8` selects others. The oracle knows only the origin's versions and
@@ -31,8 +31,8 @@ type PageVersions = [u64; PAGES * FOLDERS.len()];
 
 #[derive(Clone, Copy, Debug)]
 enum RegionFault {
-    /// The link above a layer is cut while a purge runs.
-    Cut(usize),
+    /// The link above a layer is severed while a purge runs.
+    Sever(usize),
     /// All members of a layer are killed while a purge runs, and start again.
     Kill(usize),
     /// A layer returns to a snapshot of its disks from before some purges.
@@ -174,12 +174,12 @@ impl SeededRun<'_> {
     fn inject(&mut self, fault: RegionFault) {
         println!("{fault:?}");
         match fault {
-            RegionFault::Cut(layer) => {
-                self.links[layer - 1].is_cut.store(true, SeqCst);
+            RegionFault::Sever(layer) => {
+                self.links[layer - 1].is_severed.store(true, SeqCst);
                 let lasting = Duration::from_millis(500 + self.draw(1_500) as u64);
                 self.purge_during(|run| {
                     thread::sleep(lasting);
-                    run.links[layer - 1].is_cut.store(false, SeqCst);
+                    run.links[layer - 1].is_severed.store(false, SeqCst);
                 });
             }
             RegionFault::Kill(layer) => {
@@ -196,10 +196,10 @@ impl SeededRun<'_> {
     }
 
     fn run_seed(&mut self, seed: u64) {
-        use RegionFault::{Cut, Kill, Restore};
+        use RegionFault::{Kill, Restore, Sever};
         self.rng = Xoshiro256::new(seed, 0);
         let mut faults =
-            [Cut(1), Cut(2), Kill(self.draw(3)), Restore(0), Restore(1 + self.draw(2))];
+            [Sever(1), Sever(2), Kill(self.draw(3)), Restore(0), Restore(1 + self.draw(2))];
         self.purge_calmly();
         self.rng.shuffle(&mut faults);
         for fault in faults {
@@ -212,10 +212,10 @@ impl SeededRun<'_> {
         self.links[0].confirms_early.store(true, SeqCst);
         for _ in 0..10 {
             ALL_PAGES.for_each(|page| _ = store(self.layers[2], 0, page));
-            self.links[1].is_cut.store(true, SeqCst);
+            self.links[1].is_severed.store(true, SeqCst);
             self.purge_during(|run| {
                 thread::sleep(Duration::from_secs(3));
-                run.links[1].is_cut.store(false, SeqCst);
+                run.links[1].is_severed.store(false, SeqCst);
             });
             let found = self.oracle.violations.lock().unwrap().clone();
             if !found.is_empty() {
@@ -232,7 +232,7 @@ struct StopOnDrop<'a>(&'a AtomicBool, [Arc<LinkState>; 2]);
 impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, SeqCst);
-        self.1.iter().for_each(|link| link.is_cut.store(false, SeqCst));
+        self.1.iter().for_each(|link| link.is_severed.store(false, SeqCst));
     }
 }
 

@@ -153,7 +153,7 @@ impl PlayCluster {
         match kind {
             FaultKind::Pause => self.signal(names, Signal::CONT).await?,
             FaultKind::Partition => self.set_partition(names, false).await?,
-            FaultKind::CutRegion => self.cut_region(&names[0], false)?,
+            FaultKind::SeverRegion => self.sever_region(&names[0], false)?,
             FaultKind::SlowOrigin | FaultKind::OriginErrors | FaultKind::OriginDown => {
                 self.set_origin_fault(Method::DELETE, "").await?;
             }
@@ -253,8 +253,8 @@ impl FaultInjector<'_> {
                 self.cluster.set_partition(&names, true).await?;
                 format!("cut {all}{led} off from all others")
             }
-            FaultKind::CutRegion => {
-                self.cluster.cut_region(&all, true)?;
+            FaultKind::SeverRegion => {
+                self.cluster.sever_region(&all, true)?;
                 format!("cut the region {all} off from its parent")
             }
             FaultKind::SlowOrigin => {

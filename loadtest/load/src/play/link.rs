@@ -1,4 +1,4 @@
-//! A long link on loopback: a proxy that delays all bytes, and holds them back while it is cut.
+//! A long link on loopback: a proxy that delays all bytes, and holds them back while it is severed.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -21,7 +21,7 @@ const PIECE_BYTES_MAX: usize = 64 * 1024;
 #[derive(Debug)]
 pub(super) struct LongLink {
     pub(super) address: SocketAddr,
-    is_cut: watch::Sender<bool>,
+    is_severed: watch::Sender<bool>,
     tasks: TaskGroup,
 }
 
@@ -29,8 +29,8 @@ impl LongLink {
     /// Starts a link whose connections lead to the `servers` in turn, like a load balancer's.
     pub(super) async fn start(servers: Vec<SocketAddr>, round_trip: Duration) -> io::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
-        let (is_cut, state) = watch::channel(false);
-        let link = Self { address: listener.local_addr()?, is_cut, tasks: TaskGroup::new() };
+        let (is_severed, state) = watch::channel(false);
+        let link = Self { address: listener.local_addr()?, is_severed, tasks: TaskGroup::new() };
         let tasks = link.tasks.clone();
         link.tasks.spawn(async move {
             for first in (0..servers.len()).cycle() {
@@ -46,8 +46,8 @@ impl LongLink {
         Ok(link)
     }
 
-    pub(super) fn set_cut(&self, is_cut: bool) {
-        self.is_cut.send_replace(is_cut);
+    pub(super) fn set_severed(&self, is_severed: bool) {
+        self.is_severed.send_replace(is_severed);
     }
 }
 
@@ -61,7 +61,7 @@ async fn connect(
     client: TcpStream,
     servers: &[SocketAddr],
     round_trip: Duration,
-    is_cut: watch::Receiver<bool>,
+    is_severed: watch::Receiver<bool>,
 ) -> io::Result<()> {
     // The handshake of TCP.
     tokio::time::sleep(round_trip).await;
@@ -70,15 +70,15 @@ async fn connect(
     server.set_nodelay(true)?;
     let ((from_client, to_client), (from_server, to_server)) =
         (client.into_split(), server.into_split());
-    let there = forward(from_client, to_server, round_trip / 2, is_cut.clone());
-    tokio::try_join!(there, forward(from_server, to_client, round_trip / 2, is_cut)).map(drop)
+    let there = forward(from_client, to_server, round_trip / 2, is_severed.clone());
+    tokio::try_join!(there, forward(from_server, to_client, round_trip / 2, is_severed)).map(drop)
 }
 
 async fn forward(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,
     delay: Duration,
-    mut is_cut: watch::Receiver<bool>,
+    mut is_severed: watch::Receiver<bool>,
 ) -> io::Result<()> {
     let clock = Clock::start();
     let (sender, mut pieces) = mpsc::channel(PIECES_MAX);
@@ -94,7 +94,7 @@ async fn forward(
     let writing = async move {
         while let Some((due, piece)) = pieces.recv().await {
             tokio::time::sleep_until(clock.at(due)).await;
-            is_cut.wait_for(|is_cut| !is_cut).await.map_err(io::Error::other)?;
+            is_severed.wait_for(|is_severed| !is_severed).await.map_err(io::Error::other)?;
             to.write_all(&piece).await?;
         }
         to.shutdown().await

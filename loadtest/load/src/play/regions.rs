@@ -111,10 +111,13 @@ impl PlayCluster {
         Ok(())
     }
 
-    /// Cuts or restores the link between a region and this cluster.
-    pub(super) fn cut_region(&self, name: &str, is_cut: bool) -> Result<()> {
+    /// Severs or restores the link between a region and this cluster.
+    pub(super) fn sever_region(&self, name: &str, is_severed: bool) -> Result<()> {
         let region = self.regions.iter().find(|region| region.name == name);
-        region.with_context(|| format!("{name}: there is no such region"))?.link.set_cut(is_cut);
+        region
+            .with_context(|| format!("{name}: there is no such region"))?
+            .link
+            .set_severed(is_severed);
         Ok(())
     }
 }

@@ -190,7 +190,7 @@ impl PlayScenario {
         let faults = faults::read(&fault, &cluster).map_err(usage_error)?;
         if !cluster.regions.is_empty() && faults.iter().any(|it| it.kind == FaultKind::Partition) {
             return Err(usage_error(
-                "a partition needs a cluster without regions; use cut-region".into(),
+                "a partition needs a cluster without regions; use sever-region".into(),
             ));
         }
         let flags = keys.iter().filter_map(|(key, value)| to_flag(key, value));
@@ -319,8 +319,8 @@ mod tests {
         assert!(fault("2m", "node-1").contains("after the load's end"));
         assert!(fault("x", "node-1").contains("fault 1: at:"));
         assert!(error_for("regions.eu = '1h'\n").contains("cluster.regions has eu"));
-        let cut = "regions.eu = '5ms'\n[[fault]]\nat = '1s'\nfor = '1s'\nkind = 'cut-region'\nmember = 'us'\n";
-        assert!(error_for(cut).contains("expected one of cluster.regions"));
+        let severed = "regions.eu = '5ms'\n[[fault]]\nat = '1s'\nfor = '1s'\nkind = 'sever-region'\nmember = 'us'\n";
+        assert!(error_for(severed).contains("expected one of cluster.regions"));
         let even = SMALL.replace("super_nodes = 3", "super_nodes = 2");
         assert!(read(&even).unwrap_err().to_string().contains("1, 3, 5 or 7"));
     }

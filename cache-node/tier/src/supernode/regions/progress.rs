@@ -13,7 +13,7 @@ const REPLACED_MS: u64 = 120_000;
 /// Most followers of a region. Further ones share an entry that confirms nothing.
 const FOLLOWERS_MAX: usize = 8;
 /// Most regions of all sites. Beyond that, all are forgotten, and confirm again.
-const RECORDS_MAX: usize = 2 * SITES_MAX * REGIONS_MAX;
+const ENTRIES_MAX: usize = 2 * SITES_MAX * REGIONS_MAX;
 /// How long a purge waits for a region that is behind already, in milliseconds.
 const BEHIND_WAIT_MS: u64 = 1_500;
 
@@ -37,31 +37,31 @@ struct FollowerProgress {
 }
 
 #[derive(Debug)]
-struct RegionRecord {
+struct RegionEntry {
     known_since_ms: u64,
     followers: BTreeMap<String, FollowerProgress>,
 }
 
 /// The regions by site and name.
 #[derive(Debug, Default)]
-pub(super) struct ProgressTable(BTreeMap<(String, String), RegionRecord>);
+pub(super) struct ProgressTable(BTreeMap<(String, String), RegionEntry>);
 
 impl ProgressTable {
-    fn open_record(&mut self, now_ms: u64, site: &str, region: &str) -> &mut RegionRecord {
-        if self.0.len() > RECORDS_MAX {
+    fn open_entry(&mut self, now_ms: u64, site: &str, region: &str) -> &mut RegionEntry {
+        if self.0.len() > ENTRIES_MAX {
             self.0.clear();
         }
-        let new = || RegionRecord { known_since_ms: now_ms, followers: BTreeMap::new() };
+        let new = || RegionEntry { known_since_ms: now_ms, followers: BTreeMap::new() };
         self.0.entry((site.to_owned(), region.to_owned())).or_insert_with(new)
     }
 
     fn find_follower(&mut self, now_ms: u64, id: FollowerId<'_>) -> Option<&mut FollowerProgress> {
-        self.open_record(now_ms, id.site, id.region).followers.get_mut(id.follower)
+        self.open_entry(now_ms, id.site, id.region).followers.get_mut(id.follower)
     }
 
     /// Notes that a site lists a region, which is behind from now on unless it calls.
     pub(super) fn expect_region(&mut self, now_ms: u64, site: &str, region: &str) {
-        self.open_record(now_ms, site, region);
+        self.open_entry(now_ms, site, region);
     }
 
     /// Records a follower's request. A follower that was restored confirms less than before.
@@ -72,8 +72,7 @@ impl ProgressTable {
         confirmed: u64,
         waiting_for: &[String],
     ) {
-        let RegionRecord { known_since_ms, followers } =
-            self.open_record(now_ms, id.site, id.region);
+        let RegionEntry { known_since_ms, followers } = self.open_entry(now_ms, id.site, id.region);
         followers.retain(|name, it| name == id.follower || now_ms < it.heard_ms + REPLACED_MS);
         let has_room = followers.len() < FOLLOWERS_MAX || followers.contains_key(id.follower);
         let (name, confirmed) = if has_room { (id.follower, confirmed) } else { ("", 0) };
@@ -105,10 +104,10 @@ impl ProgressTable {
 
     /// Describes a region by its slowest follower.
     pub(super) fn describe(&self, now_ms: u64, site: &str, region: &str) -> RegionProgress {
-        let record = self.0.get(&(site.to_owned(), region.to_owned()));
-        let followers = || record.into_iter().flat_map(|it| it.followers.values());
+        let entry = self.0.get(&(site.to_owned(), region.to_owned()));
+        let followers = || entry.into_iter().flat_map(|it| it.followers.values());
         let current_ms = followers().map(|it| it.current_ms).min();
-        let current_ms = current_ms.or(record.map(|it| it.known_since_ms)).unwrap_or(now_ms);
+        let current_ms = current_ms.or(entry.map(|it| it.known_since_ms)).unwrap_or(now_ms);
         RegionProgress {
             name: region.to_owned(),
             confirmed_position: followers().map(|it| it.confirmed).min().unwrap_or(0),

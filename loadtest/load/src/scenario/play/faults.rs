@@ -36,7 +36,7 @@ pub enum FaultKind {
     /// Cuts members off from all other members, in both directions.
     Partition,
     /// The link between a region and its parent carries nothing.
-    CutRegion,
+    SeverRegion,
     /// The origin's replies are delayed.
     SlowOrigin,
     /// Some of the origin's replies are errors.
@@ -53,7 +53,7 @@ impl FaultKind {
         match self {
             Self::Kill | Self::Resume | Self::Restart => "member!",
             Self::Pause => "member! for",
-            Self::Partition | Self::CutRegion => "member! for!",
+            Self::Partition | Self::SeverRegion => "member! for!",
             Self::SlowOrigin => "for! latency!",
             Self::OriginErrors => "for! status share",
             Self::OriginDown => "for!",
@@ -213,8 +213,8 @@ fn parse_members(
 
 fn check_member(name: &str, kind: FaultKind, cluster: &ScenarioCluster) -> Result<(), String> {
     match (name, kind) {
-        (_, FaultKind::CutRegion) if cluster.regions.contains_key(name) => Ok(()),
-        (_, FaultKind::CutRegion) => {
+        (_, FaultKind::SeverRegion) if cluster.regions.contains_key(name) => Ok(()),
+        (_, FaultKind::SeverRegion) => {
             Err(format!("member is {name:?}; expected one of cluster.regions"))
         }
         _ if cluster.members().any(|member| member == name) => Ok(()),
