@@ -5671,6 +5671,16 @@ spec:
                     nullable: true
                     type: string
                 type: object
+              parentToken:
+                description: See `parent_token`.
+                nullable: true
+                type: string
+              parent_token:
+                description: >-
+                  A file in `node.secrets_dir`, with the token by which the site follows the
+                  purges of the cluster at its `origin`.
+                nullable: true
+                type: string
               parts:
                 description: "Which large objects are stored in parts: none (`off`), those first requested by range (`ranges`), or `all`. Default: \"ranges\"."
                 enum:
@@ -6692,6 +6702,32 @@ spec:
                     nullable: true
                     type: boolean
                 type: object
+              purgeWebhook:
+                description: See `purge_webhook`.
+                nullable: true
+                properties:
+                  secret:
+                    description: See `purge_webhook`.
+                    nullable: true
+                    type: string
+                  url:
+                    description: See `purge_webhook`.
+                    nullable: true
+                    type: string
+                type: object
+              purge_webhook:
+                description: A URL that is called after each successful purge; none by default.
+                nullable: true
+                properties:
+                  secret:
+                    description: A file in `node.secrets_dir`, whose content is sent as a bearer token.
+                    nullable: true
+                    type: string
+                  url:
+                    description: The `http://` or `https://` URL that gets a `POST` with the purge as JSON.
+                    nullable: true
+                    type: string
+                type: object
               recordNames:
                 description: See `record_names`.
                 nullable: true
@@ -6702,6 +6738,15 @@ spec:
                   `shoal ls`.
                 nullable: true
                 type: boolean
+              regions:
+                description: The child clusters that must confirm each purge, by the names of their tokens.
+                items:
+                  maxLength: 128
+                  minLength: 1
+                  type: string
+                maxItems: 32
+                nullable: true
+                type: array
               registries:
                 description: "Registries that clients may select: host names, patterns, or `NAME=URL`."
                 items:

@@ -87,7 +87,18 @@ impl SiteSettings {
                 }
             }
         }
-        self.add_accepted(&[matchers, others].concat());
+        self.add_accepted(&[matchers, others.clone()].concat());
+        self.add_webhook_secret(&others);
+    }
+
+    /// A drawn secret needs a URL. It would be too rare if that had to be drawn too, and first.
+    fn add_webhook_secret(&mut self, drawn: &[SiteSetting]) {
+        let secret = drawn.iter().find(|it| it.key == "purge_webhook.secret");
+        let url = MODEL_KEYS.iter().find(|it| it.name == "purge_webhook.url");
+        if let Some((secret, url)) = secret.zip(url) {
+            let url = SiteSetting { key: url.name.clone(), rule: 0, value: url.values[0].clone() };
+            self.add_accepted(&[url, secret.clone()]);
+        }
     }
 
     /// Removes a key or table, and the settings that Shoal refuses without it.
