@@ -234,6 +234,16 @@ spec:
       for: 1m
       labels:
         severity: critical
+    - alert: ShoalRegionBehind
+      annotations:
+        description: It has confirmed no purge for {{ $value | humanizeDuration }},
+          so the site's purges fail.
+        summary: Region {{ $labels.region }} of site {{ $labels.site }} is behind
+      expr: max by (namespace, cluster, site, region) (shoal_region_behind_seconds)
+        > 30
+      for: 1m
+      labels:
+        severity: critical
     - alert: ShoalLeaderChanges
       annotations:
         description: '{{ $value | humanize }} changes within 15 minutes.'
@@ -6666,6 +6676,197 @@ data:
        "gridPos": {
         "x": 16,
         "y": 32,
+        "w": 8,
+        "h": 7
+       }
+      },
+      {
+       "id": 21,
+       "type": "row",
+       "title": "Do purges reach every region?",
+       "collapsed": false,
+       "gridPos": {
+        "x": 0,
+        "y": 39,
+        "w": 24,
+        "h": 1
+       },
+       "panels": []
+      },
+      {
+       "id": 22,
+       "type": "timeseries",
+       "title": "Time behind",
+       "description": "Time since a region, or this cluster, last had all purges of its parent. ShoalRegionBehind fires above 30 s.",
+       "fieldConfig": {
+        "defaults": {
+         "unit": "s",
+         "min": 0,
+         "noValue": "No regions",
+         "custom": {
+          "lineWidth": 2,
+          "fillOpacity": 0,
+          "showPoints": "never",
+          "stacking": {
+           "mode": "none"
+          },
+          "axisSoftMax": 30
+         }
+        },
+        "overrides": []
+       },
+       "options": {
+        "legend": {
+         "showLegend": true,
+         "displayMode": "list",
+         "placement": "bottom",
+         "calcs": []
+        },
+        "tooltip": {
+         "mode": "multi",
+         "sort": "desc"
+        }
+       },
+       "datasource": {
+        "type": "prometheus",
+        "uid": "${datasource}"
+       },
+       "targets": [
+        {
+         "refId": "A",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "max by (site, region) (shoal_region_behind_seconds{namespace=~\"$namespace\", cluster=~\"$cluster\", site=~\"$site\"})",
+         "legendFormat": "{{site}}: {{region}}"
+        },
+        {
+         "refId": "B",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "max by (site) (shoal_parent_behind_seconds{namespace=~\"$namespace\", cluster=~\"$cluster\", site=~\"$site\"})",
+         "legendFormat": "{{site}}: from its parent"
+        }
+       ],
+       "gridPos": {
+        "x": 0,
+        "y": 40,
+        "w": 8,
+        "h": 7
+       }
+      },
+      {
+       "id": 23,
+       "type": "timeseries",
+       "title": "Unconfirmed purges",
+       "description": "Purges and writes that a region has yet to confirm. It catches up by itself.",
+       "fieldConfig": {
+        "defaults": {
+         "unit": "short",
+         "min": 0,
+         "noValue": "No regions",
+         "custom": {
+          "lineWidth": 2,
+          "fillOpacity": 0,
+          "showPoints": "never",
+          "stacking": {
+           "mode": "none"
+          },
+          "axisSoftMax": 10
+         }
+        },
+        "overrides": []
+       },
+       "options": {
+        "legend": {
+         "showLegend": true,
+         "displayMode": "list",
+         "placement": "bottom",
+         "calcs": []
+        },
+        "tooltip": {
+         "mode": "multi",
+         "sort": "desc"
+        }
+       },
+       "datasource": {
+        "type": "prometheus",
+        "uid": "${datasource}"
+       },
+       "targets": [
+        {
+         "refId": "A",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "max by (site, region) (shoal_region_pending_purges{namespace=~\"$namespace\", cluster=~\"$cluster\", site=~\"$site\"})",
+         "legendFormat": "{{site}}: {{region}}"
+        }
+       ],
+       "gridPos": {
+        "x": 8,
+        "y": 40,
+        "w": 8,
+        "h": 7
+       }
+      },
+      {
+       "id": 24,
+       "type": "timeseries",
+       "title": "Failed webhooks, all sites",
+       "description": "Purges whose webhook failed in every attempt. A CDN in front may keep the old content.",
+       "fieldConfig": {
+        "defaults": {
+         "unit": "reqps",
+         "min": 0,
+         "noValue": "None reported",
+         "custom": {
+          "lineWidth": 0,
+          "fillOpacity": 70,
+          "showPoints": "never",
+          "stacking": {
+           "mode": "normal"
+          },
+          "drawStyle": "bars",
+          "barWidthFactor": 1
+         }
+        },
+        "overrides": []
+       },
+       "options": {
+        "legend": {
+         "showLegend": true,
+         "displayMode": "list",
+         "placement": "bottom",
+         "calcs": []
+        },
+        "tooltip": {
+         "mode": "multi",
+         "sort": "desc"
+        }
+       },
+       "datasource": {
+        "type": "prometheus",
+        "uid": "${datasource}"
+       },
+       "targets": [
+        {
+         "refId": "A",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "(sum(rate(shoal_purge_webhook_failures_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))) > 0",
+         "legendFormat": "purges"
+        }
+       ],
+       "gridPos": {
+        "x": 16,
+        "y": 40,
         "w": 8,
         "h": 7
        }
