@@ -1609,7 +1609,7 @@ spec:
                       items:
                         maxLength: 512
                         pattern: >-
-                          ^([*]|members|verify|drain|recover|read|sites(:site=[-.0-9A-Z_a-z]+)?|(purge|prefetch)(:site=[-.0-9A-Z_a-z]+(:prefix=/([!-~]*/)?)?)?)$
+                          ^([*]|members|verify|drain|recover|read|(sites|follow)(:site=[-.0-9A-Z_a-z]+)?|(purge|prefetch)(:site=[-.0-9A-Z_a-z]+(:prefix=/([!-~]*/)?)?)?)$
                         type: string
                       maxItems: 64
                       minItems: 1

@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The scopes that members know.
-const SCOPE_PATTERN: &str = "^([*]|members|verify|drain|recover|read|sites(:site=[-.0-9A-Z_a-z]+)?|\
+const SCOPE_PATTERN: &str = "^([*]|members|verify|drain|recover|read|(sites|follow)(:site=[-.0-9A-Z_a-z]+)?|\
     (purge|prefetch)(:site=[-.0-9A-Z_a-z]+(:prefix=/([!-~]*/)?)?)?)$";
 
 /// A token for control calls. The fields are those of `admin.tokens` in the members' configuration.

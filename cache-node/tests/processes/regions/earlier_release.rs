@@ -40,11 +40,13 @@ fn a_parent_or_child_of_release_0_4_works_as_before() {
     until("the status names the cause", DEADLINE, || {
         middle.status("node-0")["parents"][0]["problem"].as_str()?.find("release 0.5")
     });
-    let follower = origin.requests_for("/plain/0")[0].header("cdn-loop")[..14].to_owned();
+    // The parent passes the request for the feed on to the origin.
+    let chain = origin.requests_for("/plain/0")[0].header("cdn-loop").to_owned();
+    let (id, _) = chain.split(", ").nth(1).unwrap().split_once(';').unwrap();
     let probes =
-        origin.requests_for(&format!("{FEED_PATH}?follower={follower}.default&after=&confirmed="));
-    assert!(probes.iter().all(|probe| probe.header("authorization").is_empty()), "{probes:?}");
-    println!("{} probes reached the origin", probes.len());
+        origin.requests_for(&format!("{FEED_PATH}?follower={id}.default&after=&confirmed="));
+    assert!(!probes.is_empty(), "{chain}");
+    assert!(probes.iter().all(|probe| !probe.head.contains("token-of")), "{probes:?}");
 
     set_site(&middle, &["regions=[\"bottom\"]"]);
     assert_eq!(report_purge(&middle, &["{}/plain/0"])["regions_missing"], json!(["bottom"]));
