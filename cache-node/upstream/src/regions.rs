@@ -58,10 +58,18 @@ pub struct WebhookFailure {
     pub is_transient: bool,
 }
 
+/// The extension of a head that asks for labels.
+#[derive(Clone)]
+struct LabelRequest {
+    proof: RegionProof,
+    /// The client's host, if the site's keys contain it.
+    host: Option<String>,
+}
+
 /// Writes the proof that [`OriginClient::ask_for_labels`] has attached.
 pub(crate) fn write_proof(head: &mut Request<()>) {
-    if let Some(proof) = head.extensions().get::<RegionProof>().copied() {
-        chain::add_region_proof(&proof, head.headers_mut());
+    if let Some(LabelRequest { proof, host }) = head.extensions().get().cloned() {
+        chain::add_region_proof(&proof, host.as_deref(), head.headers_mut());
     }
 }
 
@@ -108,12 +116,18 @@ fn build_uri(server: &OriginUrl, target: PathAndQuery) -> Result<Uri, String> {
 impl OriginClient {
     /// Makes a request to the site's parent ask for labels. If the token cannot be used, the response has
     /// none, and the node that follows the parent reports why.
-    pub(crate) async fn ask_for_labels(&self, to: Destination<'_>, head: &mut Request<()>) {
+    pub(crate) async fn ask_for_labels(
+        &self,
+        to: Destination<'_>,
+        client_authority: &str,
+        head: &mut Request<()>,
+    ) {
         let Some(secret) = &to.site.parent_token else { return };
         if let Ok(bearer) = self.read_bearer(secret, to, head.headers()).await {
             let token = bearer.as_bytes().strip_prefix(b"Bearer ").unwrap_or_default();
-            head.extensions_mut()
-                .insert(chain::derive_region_proof(digest(&SHA256, token).as_ref()));
+            let proof = chain::derive_region_proof(digest(&SHA256, token).as_ref());
+            let host = to.site.has_client_host_in_keys().then(|| client_authority.to_owned());
+            head.extensions_mut().insert(LabelRequest { proof, host });
         }
     }
 

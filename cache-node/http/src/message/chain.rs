@@ -22,6 +22,8 @@ const STALE_MARK: &[u8] = b"; shoal-stale";
 /// The parameter of `CDN-Loop` by which a region asks for labels. Caches that do not know it still count the
 /// request as an anonymous client's, which a header of its own would prevent.
 const REGION_PARAMETER: &[u8] = b"; region=";
+/// The parameter before it, with the host in the region's key. A proxy in between may change `Host`.
+const HOST_PARAMETER: &str = "; host=\"";
 
 /// A site's name, and the host and port of its first origin.
 pub type ChainRoute<'a> = (&'a str, &'a str);
@@ -101,16 +103,24 @@ pub fn derive_region_proof(token_sha256: &[u8]) -> RegionProof {
     blake3::derive_key("shoal.dev 2027-01 proof of a region", token_sha256).into()
 }
 
-/// Adds a proof to the member that [`ChainId::mark_request`] has appended.
-pub fn add_region_proof(proof: &RegionProof, headers: &mut HeaderMap) {
+/// Adds a proof and the client's host to the member that [`ChainId::mark_request`] has appended.
+pub fn add_region_proof(proof: &RegionProof, host: Option<&str>, headers: &mut HeaderMap) {
     let Some(list) = headers.get(CDN_LOOP) else { return };
-    let list = [list.as_bytes(), REGION_PARAMETER, proof.to_hex().as_bytes()].concat();
+    let host = host.map(|host| format!("{HOST_PARAMETER}{host}\"")).unwrap_or_default();
+    let proof = proof.to_hex();
+    let list = [list.as_bytes(), host.as_bytes(), REGION_PARAMETER, proof.as_bytes()].concat();
     hop::set(headers, CDN_LOOP, list);
 }
 
 /// The proof of the last cluster that a request has passed through.
 pub fn find_region_proof(headers: &HeaderMap) -> Option<RegionProof> {
     RegionProof::from_hex(split_proof(shoal_members(headers).last()?).1?).ok()
+}
+
+/// The host that was sent with that proof. It is not validated.
+pub fn find_region_host(headers: &HeaderMap) -> Option<&str> {
+    let member = str::from_utf8(split_proof(shoal_members(headers).last()?).0).ok()?;
+    member.rsplit_once(HOST_PARAMETER)?.1.strip_suffix('"')
 }
 
 /// Splits a line of `CDN-Loop` into what precedes a proof at its end, and that proof.
@@ -190,10 +200,12 @@ mod tests {
         let proof = derive_region_proof(&[1; 32]);
         let mut request = headers("cdn-loop: other.example");
         id().mark_request(ROUTE, &mut request);
-        add_region_proof(&proof, &mut request);
+        add_region_proof(&proof, Some("[::1]:8080"), &mut request);
+        assert_eq!(find_region_host(&request), Some("[::1]:8080"));
         assert!(find_region_proof(&request) == Some(proof) && id().is_loop(ROUTE, &request));
         ChainId::new(&[8; 32], "parent").mark_request(ROUTE, &mut request);
         assert!(!request[CDN_LOOP].to_str().unwrap().contains("region"), "{request:?}");
+        assert_eq!(find_region_host(&request), None);
         assert!(find_region_proof(&request).is_none() && id().is_loop(ROUTE, &request));
     }
 

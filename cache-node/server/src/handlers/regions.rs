@@ -24,11 +24,28 @@ use crate::response::respond::Reply;
 /// Whether one of the site's regions has sent a request.
 #[inline]
 pub(crate) fn is_from_region(edge: &Edge, request: &RequestView<'_>) -> bool {
+    has_proof(edge, &request.site, &request.headers)
+}
+
+#[inline]
+fn has_proof(edge: &Edge, site: &Site, headers: &HeaderMap) -> bool {
     let is_listed = || {
-        let proof = chain::find_region_proof(&request.headers)?;
-        edge.regions.as_ref()?.identify(&request.site, RegionCredential::Proof(proof))
+        let proof = chain::find_region_proof(headers)?;
+        edge.regions.as_ref()?.identify(site, RegionCredential::Proof(proof))
     };
-    !request.site.regions.is_empty() && is_listed().is_some()
+    !site.regions.is_empty() && is_listed().is_some()
+}
+
+/// The host that a region's client has requested, if it is one of the site's. Under any other host, a purge of
+/// the client's URL would match neither this cluster's copy nor the region's.
+#[inline]
+pub(crate) fn find_client_host<'a>(
+    edge: &Edge,
+    site: &Site,
+    headers: &'a HeaderMap,
+) -> Option<&'a str> {
+    let host = has_proof(edge, site, headers).then(|| chain::find_region_host(headers))??;
+    route::is_host_of(edge, site, host).then_some(host)
 }
 
 /// The labels for a region's copy of a response. They wait in its extensions until the filters have run.

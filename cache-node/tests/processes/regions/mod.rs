@@ -15,7 +15,7 @@ use self::rig::{
     DEADLINE, FOLDERS, PAGES, PageStates, add_token, describe, name_page, name_token, purge, read,
     report_purge, set_site, start_origin, start_region, store, until_regions_follow,
 };
-use crate::common::{Cluster, OriginGate, ScriptedOrigin, turn, until};
+use crate::common::{Client, Cluster, OriginGate, ScriptedOrigin, turn, until};
 use crate::hardware::{SUPER_NODES, await_leader};
 
 const ALL_PAGES: std::ops::Range<usize> = 0..PAGES * FOLDERS.len();
@@ -90,7 +90,7 @@ fn check_access(parent: &Cluster, region: &Cluster, origin: &ScriptedOrigin) {
         assert_eq!((reply.head.status, reply.head.header("shoal-labels")), (200, ""));
     }
     let bearer = format!("Bearer {}", name_token("eu"));
-    let mut admin = crate::common::Client::new(parent.admin_url("node-0"));
+    let mut admin = Client::new(parent.admin_url("node-0"));
     let headers = [("authorization", &*bearer), ("content-type", "application/json")];
     let reply = admin.send("POST", "/v1/purge", &headers, r#"{"purges":[{"site":"default"}]}"#);
     assert_eq!(reply.unwrap().head.status, 403);
@@ -226,4 +226,26 @@ fn a_new_leader_and_a_new_envoy_continue_without_purging_the_site() {
     });
     assert_eq!([read(&eu, other, 0), read(&eu, other, 1)], [(1, false), (0, true)]);
     assert!(eu.metric(&format!("node-{other}"), "shoal_parent_gaps_total") < 1.0);
+}
+
+#[test]
+fn a_purge_covers_a_region_behind_a_proxy_that_changes_the_host() {
+    let _turn = turn();
+    let folder = tempfile::tempdir().unwrap();
+    let (origin, pages) = start_origin();
+    let keys = ["host_header=client", "regions=[\"eu\"]"];
+    let parent = describe(folder.path(), "parent", origin.url(), &keys).members(1, 1).start();
+    let (eu, _) = start_region(&parent, "eu", 1, &keys[..1]);
+    until_regions_follow(&parent);
+    let read = || {
+        let reply = Client::for_host(eu.edge_url(0), "localhost:8080").get("/plain/0").unwrap();
+        (
+            reply.body[0],
+            reply.head.header("cache-status").rsplit(", ").next().unwrap().contains("; hit"),
+        )
+    };
+    until("a hit", DEADLINE, || (read() == (b'0', true)).then_some(()));
+    pages.change(0);
+    assert!(report_purge(&parent, &["http://localhost:8080/plain/0"])["error"].is_null());
+    assert_eq!(read().0, b'1');
 }

@@ -135,6 +135,7 @@ impl LinkState {
                 let piece = &buffer[..length];
                 let forged =
                     self.confirms_early.load(SeqCst).then(|| confirm_early(piece)).flatten();
+                let forged = forged.or_else(|| drop_port(piece));
                 if to.write_all(forged.as_ref().map_or(piece, String::as_bytes)).is_err() {
                     break;
                 }
@@ -142,6 +143,12 @@ impl LinkState {
             to.shutdown(Shutdown::Both)
         });
     }
+}
+
+/// Removes the port 8080 from `Host`, as nginx does with `Host $host`.
+fn drop_port(piece: &[u8]) -> Option<String> {
+    let (start, rest) = str::from_utf8(piece).ok()?.split_once("ost: localhost:8080\r\n")?;
+    Some(format!("{start}ost: localhost\r\n{rest}"))
 }
 
 fn confirm_early(piece: &[u8]) -> Option<String> {

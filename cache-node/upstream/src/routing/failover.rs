@@ -51,7 +51,7 @@ impl OriginClient {
                 head.extensions_mut().insert(super::follow::RedirectedFrom(target));
             }
             if site.parent() == Some(origin) {
-                Box::pin(self.ask_for_labels(to, &mut head)).await;
+                Box::pin(self.ask_for_labels(to, &request.client_authority, &mut head)).await;
             }
             let mut span = spans::start_span(to, &request);
             if let Some(span) = &span {
