@@ -49,6 +49,8 @@ struct ParentFollower<'a> {
     /// The parent has shown that it keeps the token from its origin.
     sends_token: bool,
     has_earlier_nodes: bool,
+    /// The site applies its parent's purges, but they may miss some of its URLs.
+    has_conflict: bool,
 }
 
 /// Follows the parent for as long as this node is the site's envoy.
@@ -61,6 +63,8 @@ pub(super) async fn follow(envoy: &Envoy, name: &str) {
         saved,
         sends_token: false,
         has_earlier_nodes: false,
+        // A saved cursor is confirmed only after a comparison with the parent.
+        has_conflict: true,
     };
     tokio::select! {
         () = follower.run(envoy, name) => {}
@@ -122,7 +126,7 @@ impl ParentFollower<'_> {
 
     /// Confirms what can be confirmed, and applies the parent's response.
     async fn take_step(&mut self, site: &Site) -> Result<(), FeedFailure> {
-        let Regions { directory, origin, .. } = self.regions;
+        let Regions { directory, origin, sites, .. } = self.regions;
         let tier = directory.followed_tier();
         if self.tier != tier {
             // A recovered tier may have lost fences.
@@ -139,11 +143,20 @@ impl ParentFollower<'_> {
                 .map(|id| format!("{id}.{}", site.name()))
                 .unwrap_or_default(),
             after: self.progress.applied.clone(),
-            confirmed: self.progress.confirmed.clone(),
+            confirmed: if self.has_conflict {
+                String::new()
+            } else {
+                self.progress.confirmed.clone()
+            },
             waiting_for,
         };
         let page = origin.read_feed(site, &query, self.sends_token).await?;
-        self.apply_page(site.name(), page).await
+        // The site may have changed while the parent held the request.
+        let current = sites.with(|sites| sites.get(site.name()));
+        let conflict = page.urls.find_conflict(current.as_deref().unwrap_or(site));
+        self.has_conflict = conflict.is_some();
+        self.apply_page(site.name(), page).await?;
+        conflict.map_or(Ok(()), |it| Err(FeedFailure::Other(it.to_owned())))
     }
 
     /// Returns the site's own regions that lack fences.

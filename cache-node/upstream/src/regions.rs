@@ -13,8 +13,9 @@ use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use ring::digest::{SHA256, digest};
+use shoal_http::config::forwarded::find_stated_scheme;
 use shoal_http::keys::parent_labels::{LABELS_HEADER, mark_unlabelled};
-use shoal_http::message::chain::{self, RegionProof};
+use shoal_http::message::chain::{self, RegionClient, RegionProof};
 use shoal_http::message::feed::{FEED_HEADER, FeedPage, FeedQuery, is_plain_value};
 use shoal_http::site::{OriginUrl, Site};
 use shoal_message::{RequestBody, Trailers};
@@ -64,12 +65,15 @@ struct LabelRequest {
     proof: RegionProof,
     /// The client's host, if the site's keys contain it.
     host: Option<String>,
+    /// Whether the client used `https`, if the site tells its origin.
+    secure: Option<bool>,
 }
 
 /// Writes the proof that [`OriginClient::ask_for_labels`] has attached.
 pub(crate) fn write_proof(head: &mut Request<()>) {
-    if let Some(LabelRequest { proof, host }) = head.extensions().get().cloned() {
-        chain::add_region_proof(&proof, host.as_deref(), head.headers_mut());
+    if let Some(LabelRequest { proof, host, secure }) = head.extensions().get().cloned() {
+        let client = RegionClient { host: host.as_deref(), secure };
+        chain::add_region_proof(&proof, client, head.headers_mut());
     }
 }
 
@@ -127,7 +131,11 @@ impl OriginClient {
             let token = bearer.as_bytes().strip_prefix(b"Bearer ").unwrap_or_default();
             let proof = chain::derive_region_proof(digest(&SHA256, token).as_ref());
             let host = to.site.has_client_host_in_keys().then(|| client_authority.to_owned());
-            head.extensions_mut().insert(LabelRequest { proof, host });
+            // Only such a site has replaced the client's own statement.
+            let scheme =
+                find_stated_scheme(head.headers()).filter(|_| to.site.forwarded.is_enabled());
+            let secure = scheme.map(|scheme| scheme == "https");
+            head.extensions_mut().insert(LabelRequest { proof, host, secure });
         }
     }
 

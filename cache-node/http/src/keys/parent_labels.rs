@@ -27,6 +27,8 @@ const DIGITS: usize = 16;
 /// Most labels of an object, with those of its parent. Pins and compressed copies put further labels first,
 /// and must not push the parent's beyond the limit.
 const WITH_PARENT_MAX: usize = LABELS_MAX - 2 * PORTABLE_LABELS_MAX;
+/// Most labels of a response. With its default settings, nginx refuses a head of more than 4 kB.
+const SENT_MAX: usize = 128;
 
 /// The key that stands for a parent's label, or with `None` for all unlabelled objects. No object has it.
 pub fn derive_key(secret: &[u8; 32], site: &str, label: Option<u64>) -> ObjectKey {
@@ -45,6 +47,9 @@ pub fn translate(secret: &[u8; 32], site: &str, label: Option<u64>) -> u64 {
 
 /// Writes labels into a response for a region.
 pub fn write(labels: &Labels, headers: &mut HeaderMap) {
+    if labels.hashes.len() > SENT_MAX {
+        return mark_unlabelled(headers);
+    }
     let mut text = String::from(if labels.every_tag { EVERY_TAG } else { "" });
     for label in &labels.hashes {
         let _ = write!(text, "{label:016x}");
@@ -130,7 +135,7 @@ mod tests {
     fn unusable_labels_make_every_purge_match() {
         let invalid = ["none", "*", "0123", "0123456789abcdeg"];
         let responses = invalid.map(|it| headers(&format!("shoal-labels: {it}")));
-        for response in responses.iter().chain([&send(0..WITH_PARENT_MAX as u64, false)]) {
+        for response in responses.iter().chain([&send(0..=SENT_MAX as u64, false)]) {
             assert!(has(&store(response), None), "{response:?}");
         }
         assert!(!has(&store(&HeaderMap::new()), None), "a site without a parent");

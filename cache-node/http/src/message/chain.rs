@@ -24,6 +24,8 @@ const STALE_MARK: &[u8] = b"; shoal-stale";
 const REGION_PARAMETER: &[u8] = b"; region=";
 /// The parameter before it, with the host in the region's key. A proxy in between may change `Host`.
 const HOST_PARAMETER: &str = "; host=\"";
+/// The parameter before that, with the scheme in the region's key. TLS may begin or end at a proxy in between.
+const SCHEME_PARAMETER: &str = "; proto=";
 
 /// A site's name, and the host and port of its first origin.
 pub type ChainRoute<'a> = (&'a str, &'a str);
@@ -103,12 +105,24 @@ pub fn derive_region_proof(token_sha256: &[u8]) -> RegionProof {
     blake3::derive_key("shoal.dev 2027-01 proof of a region", token_sha256).into()
 }
 
-/// Adds a proof and the client's host to the member that [`ChainId::mark_request`] has appended.
-pub fn add_region_proof(proof: &RegionProof, host: Option<&str>, headers: &mut HeaderMap) {
+/// What a region states about its client's URL. It states only what its own keys contain.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RegionClient<'a> {
+    /// The host with its port. It is not validated.
+    pub host: Option<&'a str>,
+    /// Whether the client used `https`.
+    pub secure: Option<bool>,
+}
+
+/// Adds a proof and the client to the member that [`ChainId::mark_request`] has appended.
+pub fn add_region_proof(proof: &RegionProof, client: RegionClient<'_>, headers: &mut HeaderMap) {
     let Some(list) = headers.get(CDN_LOOP) else { return };
-    let host = host.map(|host| format!("{HOST_PARAMETER}{host}\"")).unwrap_or_default();
+    let scheme = client.secure.map(|secure| if secure { "https" } else { "http" });
+    let scheme = scheme.map(|scheme| format!("{SCHEME_PARAMETER}{scheme}"));
+    let host = client.host.map(|host| format!("{HOST_PARAMETER}{host}\""));
+    let client = scheme.unwrap_or_default() + &host.unwrap_or_default();
     let proof = proof.to_hex();
-    let list = [list.as_bytes(), host.as_bytes(), REGION_PARAMETER, proof.as_bytes()].concat();
+    let list = [list.as_bytes(), client.as_bytes(), REGION_PARAMETER, proof.as_bytes()].concat();
     hop::set(headers, CDN_LOOP, list);
 }
 
@@ -117,10 +131,13 @@ pub fn find_region_proof(headers: &HeaderMap) -> Option<RegionProof> {
     RegionProof::from_hex(split_proof(shoal_members(headers).last()?).1?).ok()
 }
 
-/// The host that was sent with that proof. It is not validated.
-pub fn find_region_host(headers: &HeaderMap) -> Option<&str> {
-    let member = str::from_utf8(split_proof(shoal_members(headers).last()?).0).ok()?;
-    member.rsplit_once(HOST_PARAMETER)?.1.strip_suffix('"')
+/// The client that was sent with that proof.
+pub fn find_region_client(headers: &HeaderMap) -> RegionClient<'_> {
+    let member = shoal_members(headers).last().unwrap_or_default();
+    let member = str::from_utf8(split_proof(member).0).unwrap_or_default();
+    let (start, host) = member.split_once(HOST_PARAMETER).unwrap_or((member, ""));
+    let scheme = start.split_once(SCHEME_PARAMETER).map(|(_, scheme)| scheme);
+    RegionClient { host: host.strip_suffix('"'), secure: scheme.map(|it| it == "https") }
 }
 
 /// Splits a line of `CDN-Loop` into what precedes a proof at its end, and that proof.
@@ -200,12 +217,13 @@ mod tests {
         let proof = derive_region_proof(&[1; 32]);
         let mut request = headers("cdn-loop: other.example");
         id().mark_request(ROUTE, &mut request);
-        add_region_proof(&proof, Some("[::1]:8080"), &mut request);
-        assert_eq!(find_region_host(&request), Some("[::1]:8080"));
+        let client = RegionClient { host: Some("[::1]:8080"), secure: Some(true) };
+        add_region_proof(&proof, client, &mut request);
+        assert_eq!(find_region_client(&request), client);
         assert!(find_region_proof(&request) == Some(proof) && id().is_loop(ROUTE, &request));
         ChainId::new(&[8; 32], "parent").mark_request(ROUTE, &mut request);
         assert!(!request[CDN_LOOP].to_str().unwrap().contains("region"), "{request:?}");
-        assert_eq!(find_region_host(&request), None);
+        assert_eq!(find_region_client(&request), RegionClient::default());
         assert!(find_region_proof(&request).is_none() && id().is_loop(ROUTE, &request));
     }
 

@@ -3,9 +3,14 @@
 //! The region requests [`FEED_PATH`] again and again. Each request confirms purges, and its response has the
 //! next ones. Both sides may run different releases, so fields are only added.
 
+use std::collections::BTreeSet;
+
 use http::HeaderName;
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 use shoal_proto::limits::{FEED_TEXT_BYTES_MAX, REGIONS_MAX};
+
+use crate::site::Site;
 
 /// The path of every site's feed.
 pub const FEED_PATH: &str = "/.well-known/shoal/purges";
@@ -77,6 +82,54 @@ pub struct FeedPage {
     pub has_gap: bool,
     /// The purges since the request's `after`.
     pub purges: Vec<FeedPurge>,
+    /// Which URLs the parent tells apart.
+    pub urls: UrlRules,
+}
+
+/// Which URLs a site tells apart. If a region stores two under one key and its parent does not, the purge of one
+/// cannot keep the region from serving the other's old content.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UrlRules {
+    /// A hash of the rules for query parameters.
+    queries: String,
+    /// The keys contain the client's host.
+    has_hosts: bool,
+}
+
+impl UrlRules {
+    /// The rules of a whole site.
+    pub fn from_site(site: &Site) -> Self {
+        let describe = |site: &Site| {
+            let ignored: BTreeSet<_> = site.key.ignore.iter().collect();
+            json!([site.key.query, ignored, site.key.sort]).to_string()
+        };
+        let own = describe(site);
+        let of_paths: BTreeSet<_> =
+            site.paths.iter().map(|rule| describe(&rule.site)).filter(|it| *it != own).collect();
+        let queries = blake3::hash(json!([own, of_paths]).to_string().as_bytes());
+        Self {
+            queries: format!("{:.16}", queries.to_hex()),
+            has_hosts: site.has_client_host_in_keys(),
+        }
+    }
+
+    /// Why a region's site cannot confirm the purges of a parent with these rules, and the remedy.
+    pub fn find_conflict(&self, region: &Site) -> Option<&'static str> {
+        let own = Self::from_site(region);
+        if self.queries != own.queries {
+            Some(
+                "the parent's keys have other query parameters, so no purge is confirmed; give both sites and \
+                 their path rules the same key.query, key.ignore and key.sort",
+            )
+        } else if self.has_hosts && !own.has_hosts && region.routing.host.is_none() {
+            Some(
+                "the parent's keys have the client's host, so no purge is confirmed; set host_header = \"client\" \
+                 in this site",
+            )
+        } else {
+            None
+        }
+    }
 }
 
 /// One purge.
@@ -127,6 +180,25 @@ mod tests {
         let many = format!("?follower=a{}", "&waiting_for=b".repeat(REGIONS_MAX + 1));
         for invalid in ["", "?after=1", "?follower=%0a", &many] {
             assert_eq!(FeedQuery::from_target(&format!("{FEED_PATH}{invalid}")), None, "{invalid}");
+        }
+    }
+
+    #[test]
+    fn a_region_must_not_join_urls_that_its_parent_tells_apart() {
+        let build = |keys: &str| {
+            let text = format!("name = 'a'\nhosts = ['a']\norigin = 'http://o'\n{keys}");
+            crate::site::Sites::new(vec![toml::from_str(&text).unwrap()]).unwrap().get("a").unwrap()
+        };
+        for (parent, region, field) in [
+            ("key.ignore = ['a', 'b']", "key.ignore = ['b', 'a']\nkey.headers = ['x-a']", None),
+            ("", "host_header = 'client'\npath = [{ prefix = '/a/', bypass = true }]", None),
+            ("", "key.ignore = ['ref']", Some("key.ignore")),
+            ("", "path = [{ prefix = '/a/', key.ignore = ['ref'] }]", Some("key.ignore")),
+            ("host_header = 'client'", "", Some("host_header")),
+        ] {
+            let conflict = UrlRules::from_site(&build(parent)).find_conflict(&build(region));
+            assert_eq!(conflict.is_some(), field.is_some(), "{region}");
+            assert!(conflict.zip(field).is_none_or(|(text, field)| text.contains(field)));
         }
     }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
 use http::{HeaderMap, HeaderValue, Request, StatusCode};
 use shoal_http::caching::downstream;
+use shoal_http::config::forwarded::ClientEndpoint;
 use shoal_http::keys::{label, parent_labels};
 use shoal_http::message::chain;
 use shoal_http::message::feed::{FEED_HEADER, FeedQuery};
@@ -36,16 +37,22 @@ fn has_proof(edge: &Edge, site: &Site, headers: &HeaderMap) -> bool {
     !site.regions.is_empty() && is_listed().is_some()
 }
 
-/// The host that a region's client has requested, if it is one of the site's. Under any other host, a purge of
-/// the client's URL would match neither this cluster's copy nor the region's.
+/// Gives `front` the host and scheme of a region's client. Under any other host, a purge of the client's URL would
+/// match neither this cluster's copy nor the region's.
 #[inline]
-pub(crate) fn find_client_host<'a>(
+pub(crate) fn find_client_endpoint<'a>(
     edge: &Edge,
     site: &Site,
     headers: &'a HeaderMap,
-) -> Option<&'a str> {
-    let host = has_proof(edge, site, headers).then(|| chain::find_region_host(headers))??;
-    route::is_host_of(edge, site, host).then_some(host)
+    front: ClientEndpoint<'a>,
+) -> ClientEndpoint<'a> {
+    if !has_proof(edge, site, headers) {
+        return front;
+    }
+    let client = chain::find_region_client(headers);
+    let host = client.host.filter(|host| route::is_host_of(edge, site, host));
+    let authority = host.unwrap_or(front.authority);
+    ClientEndpoint { authority, secure: client.secure.unwrap_or(front.secure), ..front }
 }
 
 /// The labels for a region's copy of a response. They wait in its extensions until the filters have run.

@@ -7,7 +7,7 @@ use std::collections::HashSet;
 
 use serde_json::json;
 use shoal_http::keys::label::variants_label;
-use shoal_http::message::feed::{FeedMatcher, FeedPage, FeedPurge, FeedQuery};
+use shoal_http::message::feed::{FeedMatcher, FeedPage, FeedPurge, FeedQuery, UrlRules};
 use shoal_http::site::{Site, SiteConfig};
 use shoal_proto::RpcError;
 use shoal_proto::wire::v1::{self, LogMark};
@@ -96,7 +96,12 @@ impl Regions {
         let mark = mark.ok_or_else(|| RpcError::retry("the tier has changed"))?;
         let rules: Vec<_> = fences.iter().map(FenceRule::try_from).collect::<Result<_, _>>()?;
         let purges = list_purges(&self.secret, site.name(), &rules);
-        Ok(FeedPage { cursor: format.write(mark), has_gap, purges })
+        Ok(FeedPage {
+            cursor: format.write(mark),
+            has_gap,
+            purges,
+            urls: UrlRules::from_site(site),
+        })
     }
 }
 

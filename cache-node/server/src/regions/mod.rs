@@ -39,7 +39,7 @@ pub enum RegionCredential<'a> {
 /// Returns the name of the credential's token, if that may follow the named site.
 pub type RegionAuthorizer = dyn Fn(RegionCredential<'_>, &str) -> Option<String> + Send + Sync;
 
-/// The parts of a node that pass purges between clusters.
+/// The components of a node that pass purges between clusters.
 pub struct Regions {
     /// The node's client of the tier.
     pub directory: Arc<Directory>,

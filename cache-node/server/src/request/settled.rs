@@ -119,8 +119,8 @@ impl<'a> SettledRequest<'a> {
         let ArrivedRequest { method, observed, target, headers: sent, has_body } = arrived;
         let (site, mut target) = route::route(edge, observed.authority, target, sent)?;
         let is_own_host = &|authority: &str| route::is_host_of(edge, &site, authority);
-        let mut front = site.forwarded.client_endpoint(sent, observed, is_own_host);
-        front.authority = regions::find_client_host(edge, &site, sent).unwrap_or(front.authority);
+        let front = site.forwarded.client_endpoint(sent, observed, is_own_host);
+        let front = regions::find_client_endpoint(edge, &site, sent, front);
         let mut signed = SignedForm { authority: front.authority, target: None, headers: sent };
         let mut headers = Cow::Borrowed(sent);
         if site.signed_urls.is_enabled() {

@@ -144,7 +144,7 @@ fn purges_and_writes_reach_every_region_and_nothing_else_does() {
 }
 
 #[test]
-fn a_region_that_is_severed_off_is_named_keeps_serving_and_catches_up() {
+fn a_region_that_is_cut_off_is_named_keeps_serving_and_catches_up() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let (origin, pages) = start_origin();
@@ -248,4 +248,25 @@ fn a_purge_covers_a_region_behind_a_proxy_that_changes_the_host() {
     pages.change(0);
     assert!(report_purge(&parent, &["http://localhost:8080/plain/0"])["error"].is_null());
     assert_eq!(read().0, b'1');
+}
+
+#[test]
+fn a_region_states_its_clients_scheme_and_confirms_nothing_with_another_key() {
+    let _turn = turn();
+    let folder = tempfile::tempdir().unwrap();
+    let (origin, _) = start_origin();
+    let sends = "forwarded.send=x-forwarded";
+    let keys = [sends, "regions=[\"eu\"]"];
+    let parent = describe(folder.path(), "parent", origin.url(), &keys).members(1, 1).start();
+    let (eu, _) = start_region(&parent, "eu", 1, &[sends, "forwarded.trust=[\"127.0.0.1\"]"]);
+    until_regions_follow(&parent);
+    eu.edge(0).request("GET", "/plain/0", &[("x-forwarded-proto", "https")]).unwrap();
+    assert_eq!(origin.requests_for("/plain/0")[0].header("x-forwarded-proto"), "https");
+
+    set_site(&eu, &["key.ignore=[\"ref\"]"]);
+    assert_eq!(report_purge(&parent, &["{}/plain/0?ref=1"])["regions_missing"], json!(["eu"]));
+    let status = eu.status("node-0")["parents"].to_string();
+    assert!(status.contains("key.ignore"), "{status}");
+    set_site(&parent, &["key.ignore=[\"ref\"]"]);
+    until_regions_follow(&parent);
 }
