@@ -134,7 +134,8 @@ mod tests {
         assert_eq!(
             site_wide.join(" "),
             "access credentials digests forwarded health hosts https links model_hub name \
-             origin_tls path preset purge record_names registries rights signed_urls tags"
+             origin_tls parent_token path preset purge purge_webhook record_names regions \
+             registries rights signed_urls tags"
         );
     }
 
