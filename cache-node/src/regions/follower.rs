@@ -6,15 +6,17 @@
 //! A node of release 0.4 stores objects without the parent's labels. While one is up, every purge therefore
 //! covers the whole site, and so does one more after it has gone.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use shoal_base::backoff::Backoff;
 use shoal_base::clock;
 use shoal_base::membership::Member;
 use shoal_base::membership::tier::TierId;
-use shoal_http::message::feed::{FeedPage, FeedQuery};
+use shoal_http::message::feed::{FeedMatcher, FeedPage, FeedQuery};
 use shoal_http::site::Site;
-use shoal_proto::RpcError;
+use shoal_proto::limits::FEED_FENCES_MAX;
+use shoal_proto::{ObjectKey, RpcError};
 use shoal_server::regions::{Regions, list_lagging};
 use shoal_tier::directory::{FenceRule, Matcher};
 use shoal_upstream::FeedFailure;
@@ -51,6 +53,8 @@ struct ParentFollower<'a> {
     has_earlier_nodes: bool,
     /// The site applies its parent's purges, but they may miss some of its URLs.
     has_conflict: bool,
+    /// The objects of ended pins, until they are purged.
+    pinned_keys: Vec<ObjectKey>,
 }
 
 /// Follows the parent for as long as this node is the site's envoy.
@@ -65,6 +69,7 @@ pub(super) async fn follow(envoy: &Envoy, name: &str) {
         has_earlier_nodes: false,
         // A saved cursor is confirmed only after a comparison with the parent.
         has_conflict: true,
+        pinned_keys: Vec::new(),
     };
     tokio::select! {
         () = follower.run(envoy, name) => {}
@@ -175,6 +180,43 @@ impl ParentFollower<'_> {
         list_lagging(&regions, position)
     }
 
+    /// Commits fences, and returns the position of the last. If they may stand for a name, the objects of the
+    /// pins that they end are purged too: only this cluster knows which version of the name it has pinned.
+    async fn commit_fences(
+        &mut self,
+        site: &str,
+        rules: &[FenceRule],
+        has_names: bool,
+    ) -> Result<u64, RpcError> {
+        let directory = &self.regions.directory;
+        let mut intact: HashSet<u64> = directory.read_pins(|pins| {
+            pins.rows().iter().filter(|it| has_names && !it.is_purged).map(|it| it.serial).collect()
+        });
+        let mut position = 0;
+        for rules in rules.chunks(CONCURRENT_FENCES_MAX) {
+            for reply in directory.purge_together(rules, 0).await? {
+                position = position.max(reply.position);
+                for serial in reply.pins.into_iter().filter(|serial| intact.remove(serial)) {
+                    let keys = &mut self.pinned_keys;
+                    directory.read_pins(|pins| {
+                        keys.extend(pins.objects(serial).iter().map(|it| it.key))
+                    });
+                }
+            }
+        }
+        let matchers = match self.pinned_keys.len() {
+            0..=FEED_FENCES_MAX => self.pinned_keys.iter().map(|key| Matcher::Key(*key)).collect(),
+            _ => vec![Matcher::Site(site.to_owned())],
+        };
+        let rules: Vec<_> =
+            matchers.into_iter().map(|matcher| FenceRule { matcher, soft: false }).collect();
+        for rules in rules.chunks(CONCURRENT_FENCES_MAX) {
+            directory.purge_together(rules, 0).await?;
+        }
+        self.pinned_keys.clear();
+        Ok(position)
+    }
+
     async fn apply_page(&mut self, site: &str, page: FeedPage) -> Result<(), FeedFailure> {
         let Regions { directory, secret, metrics, .. } = self.regions;
         let has_earlier_nodes = directory.view().nodes_up().any(Member::is_before_0_5);
@@ -188,11 +230,8 @@ impl ParentFollower<'_> {
         } else {
             list_rules(secret, site, &page.purges)
         };
-        let mut position = 0;
-        for rules in rules.chunks(CONCURRENT_FENCES_MAX) {
-            let replies = directory.purge_together(rules, 0).await.map_err(report_failure)?;
-            position = replies.iter().map(|it| it.position).fold(position, u64::max);
-        }
+        let has_names = page.purges.iter().any(|it| it.by == FeedMatcher::Url && !it.soft);
+        let position = self.commit_fences(site, &rules, has_names).await.map_err(report_failure)?;
         if page.has_gap {
             metrics.gaps.inc();
             tracing::warn!(

@@ -10,7 +10,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use shoal_proto::limits::{FEED_TEXT_BYTES_MAX, REGIONS_MAX};
 
-use crate::site::Site;
+use crate::config::query::QueryConfig;
+use crate::config::site_config::PathConfig;
+use crate::site::{Site, SiteConfig};
 
 /// The path of every site's feed.
 pub const FEED_PATH: &str = "/.well-known/shoal/purges";
@@ -99,13 +101,25 @@ pub struct UrlRules {
 impl UrlRules {
     /// The rules of a whole site.
     pub fn from_site(site: &Site) -> Self {
-        let describe = |site: &Site| {
-            let ignored: BTreeSet<_> = site.key.ignore.iter().collect();
-            json!([site.key.query, ignored, site.key.sort]).to_string()
+        // The validated key also ignores the parameters of signatures, which never reach a parent.
+        let SiteConfig { key, path: rules, .. } = &**site;
+        let describe =
+            |query: Option<&QueryConfig>, ignore: Option<&Vec<String>>, sort: Option<bool>| {
+                json!([query, ignore.map(|it| it.iter().collect::<BTreeSet<_>>()), sort])
+            };
+        let own = describe(Some(&key.query), Some(&key.ignore), Some(key.sort));
+        let inherited = describe(None, None, None);
+        let describe_rule = |rule: &PathConfig| match &rule.key {
+            Some(key) => describe(key.query.as_ref(), key.ignore.as_ref(), key.sort),
+            None => inherited.clone(),
         };
-        let own = describe(site);
-        let of_paths: BTreeSet<_> =
-            site.paths.iter().map(|rule| describe(&rule.site)).filter(|it| *it != own).collect();
+        // The first matching rule applies, so earlier ones count too.
+        let count =
+            rules.iter().rposition(|it| describe_rule(it) != inherited).map_or(0, |at| at + 1);
+        let of_paths: Vec<_> = rules[..count]
+            .iter()
+            .map(|it| json!([it.prefix, it.glob, it.extensions, describe_rule(it)]))
+            .collect();
         let queries = blake3::hash(json!([own, of_paths]).to_string().as_bytes());
         Self {
             queries: format!("{:.16}", queries.to_hex()),
@@ -118,8 +132,8 @@ impl UrlRules {
         let own = Self::from_site(region);
         if self.queries != own.queries {
             Some(
-                "the parent's keys have other query parameters, so no purge is confirmed; give both sites and \
-                 their path rules the same key.query, key.ignore and key.sort",
+                "the parent's keys have other query parameters, so no purge is confirmed; give both sites the \
+                 same key.query, key.ignore and key.sort, and the same path rules up to the last that sets these",
             )
         } else if self.has_hosts && !own.has_hosts && region.routing.host.is_none() {
             Some(
@@ -192,6 +206,12 @@ mod tests {
         for (parent, region, field) in [
             ("key.ignore = ['a', 'b']", "key.ignore = ['b', 'a']\nkey.headers = ['x-a']", None),
             ("", "host_header = 'client'\npath = [{ prefix = '/a/', bypass = true }]", None),
+            ("", "signed_urls.keys = ['a']", None),
+            (
+                "path = [{ prefix = '/a/b', ttl.max_s = 9 }, { prefix = '/a/', key.query = 'none' }]",
+                "path = [{ prefix = '/a/', key.query = 'none' }]",
+                Some("path rules"),
+            ),
             ("", "key.ignore = ['ref']", Some("key.ignore")),
             ("", "path = [{ prefix = '/a/', key.ignore = ['ref'] }]", Some("key.ignore")),
             ("host_header = 'client'", "", Some("host_header")),
