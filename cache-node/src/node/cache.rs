@@ -196,7 +196,6 @@ impl CacheNode {
         let sender = upkeep.copies().clone();
         let handoff = HandoffRunner::new(store.clone(), directory.clone(), sender);
         let drain = start_drain(running, handoff, &edge, &pins, auto.clone(), session)?;
-        let edge = Arc::new(edge);
         let node = Self {
             auto,
             sites,
@@ -206,7 +205,7 @@ impl CacheNode {
             peers,
             read_path,
             upkeep,
-            edge,
+            edge: Arc::new(edge),
             drain,
             pins,
             envoy,
