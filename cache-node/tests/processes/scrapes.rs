@@ -39,6 +39,17 @@ fn metrics_pass_promtool_and_cover_dashboards_and_alerts() {
         cluster.edge(0).get("/o/100/busy?status=500&cc=no-store").unwrap();
         (cluster.metric("node-0", "shoal_site_findings") > 0.0).then_some(())
     });
+    // Those of regions need a site that has a region and a parent.
+    let origin_key = format!("origin={}", origin.url());
+    let keys = ["hosts=far.test", &origin_key, "regions=[\"eu\"]", "parent_token=eu"];
+    let set = cluster.control("node-0", &[&["site", "set", "far"], &keys[..]].concat());
+    assert_eq!(set.code, Some(0), "{}", set.errors);
+    until("the site has its series", Duration::from_secs(30), || {
+        let read = |file| fs::read_to_string(file).unwrap();
+        let text: String = scrape(&cluster, folder.path()).into_iter().map(read).collect();
+        let names = ["shoal_region_behind_seconds{", "shoal_parent_behind_seconds{"];
+        names.iter().all(|name| text.contains(name)).then_some(())
+    });
     let scrapes = scrape(&cluster, folder.path());
     for file in &scrapes {
         let mut linter = Command::new("promtool");
