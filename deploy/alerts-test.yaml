@@ -301,8 +301,10 @@ tests:
   - name: ShoalRegionBehind, also when another node takes over, but not for a moment
     interval: 1m
     input_series:
-      - {series: 'shoal_region_behind_seconds{cluster="a", pod="n0", site="s", region="eu"}', values: '0 40 0 0 60 stale'}
-      - {series: 'shoal_region_behind_seconds{cluster="a", pod="n1", site="s", region="eu"}', values: '_x5 120 180 0x5'}
+      - series: 'shoal_region_behind_seconds{cluster="a", pod="n0", site="s", region="eu"}'
+        values: '0 40 0 0 60 stale'
+      - series: 'shoal_region_behind_seconds{cluster="a", pod="n1", site="s", region="eu"}'
+        values: '_x5 120 180 0x5'
       - {series: 'shoal_region_behind_seconds{cluster="a", pod="n0", site="s", region="us"}', values: '7x12'}
     alert_rule_test:
       - {alertname: ShoalRegionBehind, eval_time: 1m, exp_alerts: []}
