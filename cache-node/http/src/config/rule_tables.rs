@@ -149,7 +149,7 @@ impl RuleKey {
                 !removed.iter().any(|it| it.eq_ignore_ascii_case(name))
             }),
             cookies: add_lists(self.cookies.as_deref(), &site.key.cookies, |name| {
-                site.cookies.stays(name.as_bytes(), true)
+                site.cookies.stays(name.as_bytes(), !site.bypass)
             }),
             scheme: self.scheme.unwrap_or(site.key.scheme),
             ..self.to_own()

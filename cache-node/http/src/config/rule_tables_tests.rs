@@ -55,13 +55,14 @@ fn a_removed_cookie_stays_removed_unless_the_rule_names_it() {
 }
 
 #[test]
-fn the_key_keeps_its_parts_unless_the_rule_names_or_removes_them() {
+fn the_key_keeps_its_fields_unless_the_rule_names_or_removes_them() {
     let site = "key = { headers = ['x-team'], cookies = ['lang'], scheme = true }";
     for (rule, expected) in [
         ("key.ignore = ['ref']", (1, 1, true)),
         ("key = { headers = ['x-user'], cookies = ['theme'] }", (2, 2, true)),
         ("key = { headers = [], cookies = [], scheme = false }", (0, 0, false)),
         ("key.sort = true\ncookies.keep = []", (1, 0, true)),
+        ("key.sort = true\ncookies.keep = []\nbypass = true", (1, 1, true)),
         ("key.sort = true\nrequest_headers.remove = ['X-Team']", (0, 1, true)),
     ] {
         let key = &apply(site, rule).key;
