@@ -154,26 +154,23 @@ impl OriginFill<'_> {
         let grantor = self.job.lease.map(|lease| lease.grantor);
         let is_storable = classified.storable.is_ok();
         let requested_ms = classified.times.request_ms;
-        report_fill(
-            &self.job.engine,
-            &self.job.request,
-            grantor,
-            status,
-            is_storable,
-            requested_ms,
-        )
-        .await;
+        let FlightJob { engine, request, .. } = &*self.job;
+        report_fill(engine, request, grantor, status, is_storable, requested_ms).await;
+        let is_unproven = self.is_first_of_its_kind(&classified, note);
         let range_statuses = [StatusCode::PARTIAL_CONTENT, StatusCode::RANGE_NOT_SATISFIABLE];
         if let Some(requested) = self.chosen_range.take()
             && range_statuses.contains(&status)
         {
+            if is_unproven {
+                return self.retry_whole("only its own client may get this file");
+            }
             return on_heap(|| self.fill_first(classified, requested)).await;
+        }
+        if is_unproven {
+            return self.pass_generated_file(classified, note);
         }
         if status == StatusCode::PARTIAL_CONTENT {
             return on_heap(|| self.fill_range(classified, is_first)).await;
-        }
-        if self.is_first_of_its_kind(&classified, note) {
-            return self.pass_generated_file(classified, note);
         }
         self.note_sharing(status, classified.sharing, classified.storable).await;
         if let Err(reason) = classified.storable {

@@ -6,6 +6,7 @@
 
 use http::StatusCode;
 use shoal_http::caching::fill_note::FillNote;
+use shoal_http::caching::parts;
 use shoal_http::caching::shared_files::is_generated_file;
 
 use super::from_origin::{OriginFill, pass_response};
@@ -28,10 +29,18 @@ impl OriginFill<'_> {
             && !request.is_from_node
             && !request.is_as_guest
             && self.job.stale.is_none();
+        // After a range, the node would fetch and store the whole file.
+        let is_storable = || match response.status {
+            StatusCode::OK => classified.storable.is_ok(),
+            StatusCode::PARTIAL_CONTENT => {
+                let range = parts::received_range(&response.headers, response.length);
+                classified.headers_of_whole(request, range.map(|(_, total)| total)).is_some()
+            }
+            _ => false,
+        };
         is_unproven
-            && response.status == StatusCode::OK
-            && classified.storable.is_ok()
             && is_generated_file(&request.site, &response.headers)
+            && is_storable()
             && !note.is_some_and(|it| it.is_repeated_by(&self.job.engine.secret, response.head()))
     }
 

@@ -190,7 +190,7 @@ impl OriginFill<'_> {
         on_heap(|| self.fill_around(head, part, classified.response.body)).await
     }
 
-    pub(super) fn retry_whole(&mut self, reason: &str) -> FlightStep {
+    pub(crate) fn retry_whole(&mut self, reason: &str) -> FlightStep {
         tracing::debug!(reason, "the partial response is unusable; requesting the whole object");
         self.job.request.is_whole = true;
         FlightStep::NextSource
