@@ -6,7 +6,6 @@
 //! A node of release 0.4 stores objects without the parent's labels. While one is up, every purge therefore
 //! covers the whole site, and so does one more after it has gone.
 
-use std::collections::HashSet;
 use std::time::Duration;
 
 use shoal_base::backoff::Backoff;
@@ -15,13 +14,13 @@ use shoal_base::membership::Member;
 use shoal_base::membership::tier::TierId;
 use shoal_http::message::feed::{FeedMatcher, FeedPage, FeedQuery};
 use shoal_http::site::Site;
-use shoal_proto::limits::FEED_FENCES_MAX;
-use shoal_proto::{ObjectKey, RpcError};
+use shoal_proto::RpcError;
 use shoal_server::regions::{Regions, list_lagging};
 use shoal_tier::directory::{FenceRule, Matcher};
 use shoal_upstream::FeedFailure;
 use tokio::sync::watch;
 
+use super::ended_pins::EndedPins;
 use super::progress::{FeedProgress, list_rules};
 use super::{Envoy, EnvoyDuty};
 use crate::admin::regions::ParentStatus;
@@ -53,8 +52,7 @@ struct ParentFollower<'a> {
     has_earlier_nodes: bool,
     /// The site applies its parent's purges, but they may miss some of its URLs.
     has_conflict: bool,
-    /// The objects of ended pins, until they are purged.
-    pinned_keys: Vec<ObjectKey>,
+    ended_pins: EndedPins,
 }
 
 /// Follows the parent for as long as this node is the site's envoy.
@@ -69,7 +67,7 @@ pub(super) async fn follow(envoy: &Envoy, name: &str) {
         has_earlier_nodes: false,
         // A saved cursor is confirmed only after a comparison with the parent.
         has_conflict: true,
-        pinned_keys: Vec::new(),
+        ended_pins: EndedPins::default(),
     };
     tokio::select! {
         () = follower.run(envoy, name) => {}
@@ -181,7 +179,7 @@ impl ParentFollower<'_> {
     }
 
     /// Commits fences, and returns the position of the last. If they may stand for a name, the objects of the
-    /// pins that they end are purged too: only this cluster knows which version of the name it has pinned.
+    /// pins that they end are purged too.
     async fn commit_fences(
         &mut self,
         site: &str,
@@ -189,31 +187,18 @@ impl ParentFollower<'_> {
         has_names: bool,
     ) -> Result<u64, RpcError> {
         let directory = &self.regions.directory;
-        let mut intact: HashSet<u64> = directory.read_pins(|pins| {
-            pins.rows().iter().filter(|it| has_names && !it.is_purged).map(|it| it.serial).collect()
-        });
+        self.ended_pins.prepare(directory, has_names);
         let mut position = 0;
         for rules in rules.chunks(CONCURRENT_FENCES_MAX) {
             for reply in directory.purge_together(rules, 0).await? {
                 position = position.max(reply.position);
-                for serial in reply.pins.into_iter().filter(|serial| intact.remove(serial)) {
-                    let keys = &mut self.pinned_keys;
-                    directory.read_pins(|pins| {
-                        keys.extend(pins.objects(serial).iter().map(|it| it.key))
-                    });
-                }
+                self.ended_pins.add(directory, &reply.pins);
             }
         }
-        let matchers = match self.pinned_keys.len() {
-            0..=FEED_FENCES_MAX => self.pinned_keys.iter().map(|key| Matcher::Key(*key)).collect(),
-            _ => vec![Matcher::Site(site.to_owned())],
-        };
-        let rules: Vec<_> =
-            matchers.into_iter().map(|matcher| FenceRule { matcher, soft: false }).collect();
-        for rules in rules.chunks(CONCURRENT_FENCES_MAX) {
+        for rules in self.ended_pins.list_rules(site).chunks(CONCURRENT_FENCES_MAX) {
             directory.purge_together(rules, 0).await?;
         }
-        self.pinned_keys.clear();
+        self.ended_pins = EndedPins::default();
         Ok(position)
     }
 

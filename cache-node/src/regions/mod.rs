@@ -5,8 +5,10 @@
 //! |---|---|
 //! | `mod` | starts that work, and reports on regions and parents |
 //! | `follower` | requests, applies and confirms the purges of a parent |
+//! | `ended_pins` | purges the objects of the pins that those purges end |
 //! | `progress` | PURE: the fences for those purges, and what may be confirmed |
 
+mod ended_pins;
 mod follower;
 mod progress;
 
