@@ -84,6 +84,11 @@ const EXCLUDED_PAIRS: &[ExcludedPair] = &[
         other: PATH_MAPPINGS,
         reason: "Shoal refuses to change the paths of a site with links or registries",
     },
+    ExcludedPair {
+        one: &["parent_token"],
+        other: &["origin_path"],
+        reason: "Shoal refuses to change the paths in a region, where purges would miss them",
+    },
 ];
 
 impl ExcludedPair {
