@@ -38,6 +38,8 @@ pub struct RoutedRequest<'a> {
     pub target: &'a str,
     /// It has a body.
     pub has_body: bool,
+    /// It must not use the cache, whatever the site's rules say.
+    pub must_bypass: bool,
     /// Whether the site serves an authority.
     pub is_own_host: &'a dyn Fn(&str) -> bool,
 }
@@ -60,7 +62,7 @@ impl RoutedRequest<'_> {
         } else {
             site.bypasses(headers)
         };
-        let uses_cache = is_read && !bypasses;
+        let uses_cache = is_read && !bypasses && !self.must_bypass;
         // A protected file may need all of its user's cookies.
         site.cookies.filter(headers, uses_cache && !is_users_file);
         if uses_cache {
@@ -152,8 +154,14 @@ mod tests {
         let text = format!("name = \"a\"\nhosts = [\"a.test\"]\norigin = \"http://o\"\n{keys}");
         let site = Sites::new(vec![toml::from_str(&text).unwrap()]).unwrap().get("a").unwrap();
         let is_own_host = &|host: &str| host == "a.test";
-        let request =
-            RoutedRequest { site: &site, method: &method, target: "/", has_body, is_own_host };
+        let request = RoutedRequest {
+            site: &site,
+            method: &method,
+            target: "/",
+            has_body,
+            must_bypass: false,
+            is_own_host,
+        };
         let mut sent = Cow::Owned(headers(lines));
         let uses_cache = request.settle_headers(&mut sent);
         (sent.into_owned(), uses_cache)

@@ -133,6 +133,7 @@ fn settle_headers(url: &ResolvedUrl, headers: HeaderMap) -> HeaderMap {
         method: &Method::GET,
         target: &url.target,
         has_body: false,
+        must_bypass: false,
         is_own_host: &|_: &str| false,
     };
     let mut headers = Cow::Owned(headers);

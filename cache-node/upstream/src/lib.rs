@@ -122,6 +122,8 @@ pub struct OriginRequest {
     pub is_as_guest: bool,
     /// The request must not use a connection that is already open.
     pub needs_new_connection: bool,
+    /// A proxy has changed the path on its way from a region, so the site's parent must not use its cache.
+    pub has_changed_path: bool,
     /// How the request is treated.
     pub policy: Arc<RequestPolicy>,
     /// Its priority while it waits for the site's budget or a slot.

@@ -67,12 +67,17 @@ struct LabelRequest {
     host: Option<String>,
     /// Whether the client used `https`, if the site tells its origin.
     secure: Option<bool>,
+    has_changed_path: bool,
 }
 
 /// Writes the proof that [`OriginClient::ask_for_labels`] has attached.
 pub(crate) fn write_proof(head: &mut Request<()>) {
-    if let Some(LabelRequest { proof, host, secure }) = head.extensions().get().cloned() {
-        let client = RegionClient { host: host.as_deref(), secure };
+    if let Some(request) = head.extensions().get().cloned() {
+        let LabelRequest { proof, host, secure, has_changed_path } = request;
+        let sent = chain::hash_path(head.uri().path());
+        // The client's own path is unknown then, but it is not this one.
+        let path_hash = Some(if has_changed_path { !sent } else { sent });
+        let client = RegionClient { host: host.as_deref(), secure, path_hash };
         chain::add_region_proof(&proof, client, head.headers_mut());
     }
 }
@@ -124,6 +129,7 @@ impl OriginClient {
         &self,
         to: Destination<'_>,
         client_authority: &str,
+        has_changed_path: bool,
         head: &mut Request<()>,
     ) {
         let Some(secret) = &to.site.parent_token else { return };
@@ -135,7 +141,7 @@ impl OriginClient {
             let scheme =
                 find_stated_scheme(head.headers()).filter(|_| to.site.forwarded.is_enabled());
             let secure = scheme.map(|scheme| scheme == "https");
-            head.extensions_mut().insert(LabelRequest { proof, host, secure });
+            head.extensions_mut().insert(LabelRequest { proof, host, secure, has_changed_path });
         }
     }
 
@@ -201,7 +207,6 @@ impl OriginClient {
         let request = OriginRequest { target: "/".into(), client_authority, ..Default::default() };
         let mut head =
             head::build_head(&self.mark, to, &request, None).map_err(|it| it.to_string())?;
-        // The feed is not under `origin_path`.
         let target = PathAndQuery::try_from(query.to_target()).map_err(|it| it.to_string())?;
         *head.uri_mut() = build_uri(origin, target)?;
         let bearer = self.read_bearer(secret, to, head.headers()).await?;

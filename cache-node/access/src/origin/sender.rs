@@ -75,6 +75,7 @@ impl OriginSender {
             is_probe: role.is_probe,
             is_as_guest: request.is_as_guest,
             needs_new_connection: request.needs_new_connection,
+            has_changed_path: false,
             policy: Arc::clone(&request.policy),
             priority: request.priority.clone(),
         };

@@ -89,6 +89,8 @@ mod tests {
             ("parent_token = '../hunter2'", "parent_token"),
             ("purge_webhook.url = 'https://me:hunter2@cdn.test/purge'", "purge_webhook.url"),
             ("purge_webhook.url = 'cdn.test/hunter2'", "purge_webhook.url"),
+            ("parent_token = 'eu'\norigin_path = '/www'", "origin_path"),
+            ("parent_token = 'eu'\npath = [{ prefix = '/a/', strip_prefix = true }]", "path"),
             ("purge_webhook.secret = 'cdn'", "purge_webhook.url"),
             (
                 "purge_webhook = { url = 'https://c.test', secret = '/hunter2' }",

@@ -55,7 +55,13 @@ impl OriginRouting {
                           registries or a registry's credentials";
             faults.add("origin_path", site.origin_path.as_deref().unwrap_or("/"), remedy);
         }
-        if rule.is_some_and(|rule| rule.origin.is_some()) && !site.registries.is_empty() {
+        let has_own_origin = rule.is_some_and(|rule| rule.origin.is_some());
+        if routing.maps_paths() && site.parent_token.is_some() && !has_own_origin {
+            let remedy = "with parent_token, set origin_path and strip_prefix at the parent, whose \
+                          purges must name the clients' paths";
+            faults.add("origin_path", site.origin_path.as_deref().unwrap_or("/"), remedy);
+        }
+        if has_own_origin && !site.registries.is_empty() {
             faults.add("origin", &site.origin, "on a site with registries, list the origin there");
         }
         routing

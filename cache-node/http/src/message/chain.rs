@@ -12,6 +12,7 @@ use http::{HeaderMap, HeaderName};
 
 use super::hop;
 use crate::hash::add_field;
+use crate::uri::target::normalize_path;
 
 const CDN_LOOP: HeaderName = HeaderName::from_static("cdn-loop");
 /// The header of RFC 9211.
@@ -26,6 +27,8 @@ const REGION_PARAMETER: &[u8] = b"; region=";
 const HOST_PARAMETER: &str = "; host=\"";
 /// The parameter before that, with the scheme in the region's key. TLS may begin or end at a proxy in between.
 const SCHEME_PARAMETER: &str = "; proto=";
+/// The parameter before that, with a hash of the path that the region has sent.
+const PATH_PARAMETER: &str = "; path=";
 
 /// A site's name, and the host and port of its first origin.
 pub type ChainRoute<'a> = (&'a str, &'a str);
@@ -112,6 +115,21 @@ pub struct RegionClient<'a> {
     pub host: Option<&'a str>,
     /// Whether the client used `https`.
     pub secure: Option<bool>,
+    /// The result of [`hash_path`] for the client's path.
+    pub path_hash: Option<u32>,
+}
+
+impl RegionClient<'_> {
+    /// Whether a proxy has changed the client's path into that of `target`. A purge of the client's URL would
+    /// then miss whatever is stored under that target.
+    pub fn has_other_path(&self, target: &str) -> bool {
+        self.path_hash.is_some_and(|hash| hash != hash_path(target))
+    }
+}
+
+/// A hash of a target's path. It is the same for all spellings that one purge covers.
+pub fn hash_path(target: &str) -> u32 {
+    short_hash(blake3::Hasher::new().update(normalize_path(target).as_bytes()))
 }
 
 /// Adds a proof and the client to the member that [`ChainId::mark_request`] has appended.
@@ -120,7 +138,8 @@ pub fn add_region_proof(proof: &RegionProof, client: RegionClient<'_>, headers: 
     let scheme = client.secure.map(|secure| if secure { "https" } else { "http" });
     let scheme = scheme.map(|scheme| format!("{SCHEME_PARAMETER}{scheme}"));
     let host = client.host.map(|host| format!("{HOST_PARAMETER}{host}\""));
-    let client = scheme.unwrap_or_default() + &host.unwrap_or_default();
+    let path = client.path_hash.map(|hash| format!("{PATH_PARAMETER}{hash:08x}"));
+    let client: String = [path, scheme, host].into_iter().flatten().collect();
     let proof = proof.to_hex();
     let list = [list.as_bytes(), client.as_bytes(), REGION_PARAMETER, proof.as_bytes()].concat();
     hop::set(headers, CDN_LOOP, list);
@@ -136,8 +155,13 @@ pub fn find_region_client(headers: &HeaderMap) -> RegionClient<'_> {
     let member = shoal_members(headers).last().unwrap_or_default();
     let member = str::from_utf8(split_proof(member).0).unwrap_or_default();
     let (start, host) = member.split_once(HOST_PARAMETER).unwrap_or((member, ""));
-    let scheme = start.split_once(SCHEME_PARAMETER).map(|(_, scheme)| scheme);
-    RegionClient { host: host.strip_suffix('"'), secure: scheme.map(|it| it == "https") }
+    let (start, scheme) = start.split_once(SCHEME_PARAMETER).unwrap_or((start, ""));
+    let (_, path) = start.split_once(PATH_PARAMETER).unwrap_or_default();
+    RegionClient {
+        host: host.strip_suffix('"'),
+        secure: (!scheme.is_empty()).then(|| scheme == "https"),
+        path_hash: u32::from_str_radix(path, 16).ok(),
+    }
 }
 
 /// Splits a line of `CDN-Loop` into what precedes a proof at its end, and that proof.
@@ -217,7 +241,9 @@ mod tests {
         let proof = derive_region_proof(&[1; 32]);
         let mut request = headers("cdn-loop: other.example");
         id().mark_request(ROUTE, &mut request);
-        let client = RegionClient { host: Some("[::1]:8080"), secure: Some(true) };
+        let path_hash = Some(hash_path("/a//%7eb?c"));
+        let client = RegionClient { host: Some("[::1]:8080"), secure: Some(true), path_hash };
+        assert!(client.has_other_path("/a/~b") && !client.has_other_path("/a//~b?d"));
         add_region_proof(&proof, client, &mut request);
         assert_eq!(find_region_client(&request), client);
         assert!(find_region_proof(&request) == Some(proof) && id().is_loop(ROUTE, &request));

@@ -142,7 +142,7 @@ fn find<'a>(
     }
     // Only the general path records names, denies digests, and adds labels or the `Location` for Ollama.
     if site.record_names
-        || regions::is_from_region(edge, request)
+        || request.sender != regions::RequestSender::Client
         || denials::depends_on_response(site, &request.target)
         || ollama::locate_blob(&request.target, headers).is_some()
     {

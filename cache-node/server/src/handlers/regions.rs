@@ -22,37 +22,43 @@ use crate::request::route::{self, RouteRejection};
 use crate::request::settled::RequestView;
 use crate::response::respond::Reply;
 
-/// Whether one of the site's regions has sent a request.
-#[inline]
-pub(crate) fn is_from_region(edge: &Edge, request: &RequestView<'_>) -> bool {
-    has_proof(edge, &request.site, &request.headers)
+/// Who has sent a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RequestSender {
+    /// Anybody who is not a region.
+    Client,
+    /// One of the site's regions.
+    Region,
+    /// A region behind a proxy that has changed the path. No purge of its client's URL would match a copy here,
+    /// so the request bypasses the cache. Its response has no labels, and every purge covers the region's copy.
+    RegionWithChangedPath,
 }
 
+/// Finds out whether a region has sent a request for `target`, and gives `front` the host and scheme of that
+/// region's client. Under any other host, a purge of the client's URL would match neither cluster's copy.
 #[inline]
-fn has_proof(edge: &Edge, site: &Site, headers: &HeaderMap) -> bool {
-    let is_listed = || {
+pub(crate) fn identify_sender<'a>(
+    edge: &Edge,
+    site: &Site,
+    (target, headers): (&str, &'a HeaderMap),
+    front: ClientEndpoint<'a>,
+) -> (RequestSender, ClientEndpoint<'a>) {
+    let find_region = || {
         let proof = chain::find_region_proof(headers)?;
         edge.regions.as_ref()?.identify(site, RegionCredential::Proof(proof))
     };
-    !site.regions.is_empty() && is_listed().is_some()
-}
-
-/// Gives `front` the host and scheme of a region's client. Under any other host, a purge of the client's URL would
-/// match neither this cluster's copy nor the region's.
-#[inline]
-pub(crate) fn find_client_endpoint<'a>(
-    edge: &Edge,
-    site: &Site,
-    headers: &'a HeaderMap,
-    front: ClientEndpoint<'a>,
-) -> ClientEndpoint<'a> {
-    if !has_proof(edge, site, headers) {
-        return front;
+    if site.regions.is_empty() || find_region().is_none() {
+        return (RequestSender::Client, front);
     }
     let client = chain::find_region_client(headers);
+    let sender = if client.has_other_path(target) {
+        RequestSender::RegionWithChangedPath
+    } else {
+        RequestSender::Region
+    };
     let host = client.host.filter(|host| route::is_host_of(edge, site, host));
     let authority = host.unwrap_or(front.authority);
-    ClientEndpoint { authority, secure: client.secure.unwrap_or(front.secure), ..front }
+    (sender, ClientEndpoint { authority, secure: client.secure.unwrap_or(front.secure), ..front })
 }
 
 /// The labels for a region's copy of a response. They wait in its extensions until the filters have run.
@@ -67,7 +73,7 @@ impl RegionLabels {
         request: &RequestView<'_>,
         want: &Want,
     ) -> Option<Self> {
-        is_from_region(edge, request).then(|| {
+        (request.sender == RequestSender::Region).then(|| {
             let mut labels = build_labels(&edge.secret, want, &HeaderMap::new());
             labels.hashes.push(label::variants_label(&edge.secret, want.site.name(), &want.key));
             Self(labels)

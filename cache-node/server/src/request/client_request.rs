@@ -12,6 +12,7 @@ use shoal_upstream::OriginRequest;
 
 use super::settled::{RequestView, SettledRequest};
 use crate::Edge;
+use crate::handlers::regions::RequestSender;
 use crate::handlers::write::find_settings;
 use crate::transport::connection::ClientConnection;
 use crate::transport::upload::ClientUpload;
@@ -62,6 +63,7 @@ impl ClientRequest {
             body,
             policy: Arc::clone(&self.policy),
             sender: self.connection.client.id,
+            has_changed_path: self.sender == RequestSender::RegionWithChangedPath,
             ..OriginRequest::default()
         }
     }

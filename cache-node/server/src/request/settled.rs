@@ -24,7 +24,7 @@ use shoal_proto::ObjectKey;
 
 use super::route::{self, RouteRejection};
 use crate::Edge;
-use crate::handlers::regions;
+use crate::handlers::regions::{self, RequestSender};
 use crate::signed_url::{RequestedUrl, remove_signature_cookies};
 use crate::transport::connection::ClientConnection;
 
@@ -88,6 +88,7 @@ pub(crate) struct RequestView<'a> {
     pub(crate) client_address: Option<IpAddr>,
     /// For a purge, the address whose rights it has. That is never the address of a proxy.
     pub(crate) purge_sender: Option<IpAddr>,
+    pub(crate) sender: RequestSender,
     /// Whether the cache may answer.
     pub(crate) uses_cache: bool,
 }
@@ -117,10 +118,12 @@ impl<'a> SettledRequest<'a> {
         arrived: ArrivedRequest<'a>,
     ) -> Result<(Self, SignedForm<'a>), RouteRejection> {
         let ArrivedRequest { method, observed, target, headers: sent, has_body } = arrived;
+        let received = target.clone().unwrap_or_default();
         let (site, mut target) = route::route(edge, observed.authority, target, sent)?;
         let is_own_host = &|authority: &str| route::is_host_of(edge, &site, authority);
         let front = site.forwarded.client_endpoint(sent, observed, is_own_host);
-        let front = regions::find_client_endpoint(edge, &site, sent, front);
+        let (sender, front) = regions::identify_sender(edge, &site, (&received, sent), front);
+        let must_bypass = sender == RequestSender::RegionWithChangedPath;
         let mut signed = SignedForm { authority: front.authority, target: None, headers: sent };
         let mut headers = Cow::Borrowed(sent);
         if site.signed_urls.is_enabled() {
@@ -134,11 +137,20 @@ impl<'a> SettledRequest<'a> {
             settle_open_read(&site, front.authority, &mut target, &mut headers);
         }
         // No spelling may let a client use the site's secret with parameters outside the key.
-        if is_read && site.credentials.is_open_to_all() && site.bypasses_only_by_spelling(&headers)
+        if is_read
+            && site.credentials.is_open_to_all()
+            && (must_bypass || site.bypasses_only_by_spelling(&headers))
         {
             target = Cow::Owned(site.key.target(&target).into_owned());
         }
-        let routed = RoutedRequest { site: &site, method, target: &target, has_body, is_own_host };
+        let routed = RoutedRequest {
+            site: &site,
+            method,
+            target: &target,
+            has_body,
+            must_bypass,
+            is_own_host,
+        };
         let find_sender = || site.forwarded.find_sender(sent, observed.address);
         let view = RequestView {
             uses_cache: routed.settle_headers(&mut headers),
@@ -148,6 +160,7 @@ impl<'a> SettledRequest<'a> {
             connection_address: observed.address,
             client_address: site.forwarded.client_address(sent, observed.address),
             purge_sender: site.is_purge(method).then(find_sender).flatten(),
+            sender,
             target,
             headers,
             site,
@@ -168,6 +181,7 @@ impl<'a> SettledRequest<'a> {
             connection_address: self.0.connection_address,
             client_address: self.0.client_address,
             purge_sender: self.0.purge_sender,
+            sender: self.0.sender,
             uses_cache: self.0.uses_cache,
         })
     }

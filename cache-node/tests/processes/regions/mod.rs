@@ -1,6 +1,7 @@
 //! Purges that reach other clusters and webhooks, on real clusters. `seeded` checks the promise under faults.
 
 mod earlier_release;
+mod pinned_names;
 mod rig;
 mod seeded;
 mod webhooks;
@@ -248,6 +249,30 @@ fn a_purge_covers_a_region_behind_a_proxy_that_changes_the_host() {
     pages.change(0);
     assert!(report_purge(&parent, &["http://localhost:8080/plain/0"])["error"].is_null());
     assert_eq!(read().0, b'1');
+}
+
+#[test]
+fn a_purge_covers_a_region_behind_a_proxy_that_changes_the_path() {
+    let _turn = turn();
+    let folder = tempfile::tempdir().unwrap();
+    let (origin, pages) = start_origin();
+    let setup = describe(folder.path(), "parent", origin.url(), &["regions=[\"eu\"]"]);
+    let parent = setup.members(1, 1).start();
+    let (eu, _) = start_region(&parent, "eu", 1, &["regions=[\"paris\"]"]);
+    let (paris, _) = start_region(&eu, "paris", 1, &[]);
+    until_regions_follow(&parent);
+    let read = |region: &Cluster| {
+        let reply = region.edge(0).get("//plain/0").unwrap();
+        let status = reply.head.header("cache-status");
+        (reply.body[0], status.rsplit(", ").next().unwrap().contains("; hit"))
+    };
+    store(&paris, 0, 0);
+    for region in [&eu, &paris] {
+        until("a hit", DEADLINE, || (read(region) == (b'0', true)).then_some(()));
+    }
+    pages.change(0);
+    assert!(report_purge(&parent, &["{}//plain/0"])["error"].is_null());
+    assert_eq!([read(&eu).0, read(&paris).0], [b'1'; 2]);
 }
 
 #[test]

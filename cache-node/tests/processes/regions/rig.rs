@@ -135,7 +135,7 @@ impl LinkState {
                 let piece = &buffer[..length];
                 let forged =
                     self.confirms_early.load(SeqCst).then(|| confirm_early(piece)).flatten();
-                let forged = forged.or_else(|| drop_port(piece));
+                let forged = forged.or_else(|| drop_port(piece)).or_else(|| merge_slashes(piece));
                 if to.write_all(forged.as_ref().map_or(piece, String::as_bytes)).is_err() {
                     break;
                 }
@@ -149,6 +149,11 @@ impl LinkState {
 fn drop_port(piece: &[u8]) -> Option<String> {
     let (start, rest) = str::from_utf8(piece).ok()?.split_once("ost: localhost:8080\r\n")?;
     Some(format!("{start}ost: localhost\r\n{rest}"))
+}
+
+/// Merges two slashes at the start of a path, as nginx does if `proxy_pass` has a path.
+fn merge_slashes(piece: &[u8]) -> Option<String> {
+    Some(format!("GET /{}", str::from_utf8(piece).ok()?.strip_prefix("GET //")?))
 }
 
 fn confirm_early(piece: &[u8]) -> Option<String> {

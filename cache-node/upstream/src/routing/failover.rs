@@ -51,7 +51,9 @@ impl OriginClient {
                 head.extensions_mut().insert(super::follow::RedirectedFrom(target));
             }
             if site.parent() == Some(origin) {
-                Box::pin(self.ask_for_labels(to, &request.client_authority, &mut head)).await;
+                let OriginRequest { client_authority, has_changed_path, .. } = &request;
+                Box::pin(self.ask_for_labels(to, client_authority, *has_changed_path, &mut head))
+                    .await;
             }
             let mut span = spans::start_span(to, &request);
             if let Some(span) = &span {

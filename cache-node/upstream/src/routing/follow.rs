@@ -50,6 +50,7 @@ impl OriginRequest {
             is_probe: self.is_probe,
             is_as_guest: self.is_as_guest,
             needs_new_connection: self.needs_new_connection,
+            has_changed_path: self.has_changed_path,
             policy: Arc::clone(&self.policy),
             priority: self.priority.clone(),
         }
