@@ -13,6 +13,9 @@ fi
 # jemalloc's makefile asks for full debug information, which takes long to write.
 export CFLAGS="${CFLAGS:--g0}"
 
+# AWS-LC then takes its seed from the kernel. Measuring the CPU's jitter instead delays every start of a program.
+export AWS_LC_SYS_NO_JITTER_ENTROPY="${AWS_LC_SYS_NO_JITTER_ENTROPY:-1}"
+
 # TARGET=aarch64-unknown-linux-gnu builds for arm64 on an x86-64 machine, with Debian's cross compiler.
 shoal_machine=$(uname -m)
 rocksdb_folder=$shoal_cache/rocksdb-$rocksdb_version

@@ -39,7 +39,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::crypto::CryptoProvider;
-use rustls::crypto::ring::{self, kx_group};
+use rustls::crypto::aws_lc_rs::{self, kx_group};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::{ClientConfig, RootCertStore};
@@ -318,11 +318,12 @@ impl Security {
     }
 }
 
-/// The ciphers of every TLS connection. As a client, Shoal prefers the key exchange that browsers use.
-#[expect(deprecated, reason = "the provider with post-quantum algorithms needs another C library")]
+/// The ciphers of every TLS connection. As a client, Shoal prefers the post-quantum key exchange that
+/// browsers use. Its greeting also has a key for X25519, so older servers need no second one.
 pub fn provider() -> Arc<CryptoProvider> {
-    let kx_groups = vec![kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1];
-    Arc::new(CryptoProvider { kx_groups, ..ring::default_provider() })
+    let kx_groups =
+        vec![kx_group::X25519MLKEM768, kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1];
+    Arc::new(CryptoProvider { kx_groups, ..aws_lc_rs::default_provider() })
 }
 
 /// Makes [`provider`] the default of libraries that configure TLS themselves, unless there is one.

@@ -94,7 +94,9 @@ impl CapturedResponse {
         let body = self.buffer_body().await?;
         let commit = if is_revision { read_commit(&body) } else { None };
         let is_same = match named.sha256 {
-            Some(listed) => ring::digest::digest(&ring::digest::SHA256, &body).as_ref() == listed,
+            Some(listed) => {
+                aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, &body).as_ref() == listed
+            }
             // A list of files has no commit, and the repository may be called `revision`.
             None => commit.as_deref().map_or(body.starts_with(b"["), |it| Some(it) == resolved),
         };

@@ -4,9 +4,9 @@
 //! ChaCha20-Poly1305 (RFC 8439). Every message has its own encryption key, derived from the secret
 //! and 32 random bytes, so that no nonce is reused. The object's key is authenticated as well.
 
+use aws_lc_rs::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use bytes::Bytes;
 use prost::Message;
-use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use shoal_base::clock;
 use shoal_proto::limits::{ADDRESS_BYTES_MAX, NAME_BYTES_MAX};
 use shoal_proto::wire::WireError;

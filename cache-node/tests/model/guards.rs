@@ -4,8 +4,8 @@
 //! records the signed request without its signature, so all rules of the oracle apply to it. Forged and
 //! limited requests are recorded separately, because they must not affect other requests.
 
+use aws_lc_rs::hmac;
 use data_encoding::BASE64URL;
-use ring::hmac;
 
 use crate::credentials::SECRET_MARK;
 use crate::history::{ClientExchange, RunEvents};

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use aws_lc_rs::digest::{SHA256, digest};
 use bytes::Bytes;
 use futures::stream;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
@@ -12,7 +13,6 @@ use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
-use ring::digest::{SHA256, digest};
 use shoal_http::config::forwarded::find_stated_scheme;
 use shoal_http::keys::parent_labels::{LABELS_HEADER, mark_unlabelled};
 use shoal_http::message::chain::{self, RegionClient, RegionProof};

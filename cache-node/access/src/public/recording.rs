@@ -94,7 +94,9 @@ impl PublicCheck {
             return None;
         };
         let body = collect_body(&mut object.body(None), RECORD_BYTES_MAX).await.ok()?;
-        if ring::digest::digest(&ring::digest::SHA256, &body).as_ref() != by_digest.policy.digest? {
+        if aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, &body).as_ref()
+            != by_digest.policy.digest?
+        {
             return None;
         }
         let headers = hop::from_stored(&object.head.headers);

@@ -9,6 +9,7 @@ use std::io;
 use std::sync::Arc;
 
 use rustls::crypto::CryptoProvider;
+use rustls::server::ClientHello;
 use rustls::{ConfigBuilder, NamedGroup, ServerConfig, WantsVerifier};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::LazyConfigAcceptor;
@@ -56,13 +57,17 @@ impl TlsAcceptor {
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let greeted = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream).await?;
-        let config = self.select(greeted.client_hello().named_groups().unwrap_or_default());
+        let config = self.select(&greeted.client_hello());
         greeted.into_stream(config).await
     }
 
     /// If no key exchange is common, any configuration sends the client the alert for that.
-    fn select(&self, offered: &[NamedGroup]) -> Arc<ServerConfig> {
-        let common = offered.iter().find_map(|name| self.0.iter().find(|(group, _)| group == name));
+    fn select(&self, hello: &ClientHello<'_>) -> Arc<ServerConfig> {
+        let has_tls13 = hello.cipher_suites().iter().any(|suite| u16::from(*suite) >> 8 == 0x13);
+        let offered = hello.named_groups().unwrap_or_default().iter();
+        // TLS 1.2 has no post-quantum key exchange, but its clients may list one.
+        let mut usable = offered.filter(|name| has_tls13 || **name != NamedGroup::X25519MLKEM768);
+        let common = usable.find_map(|name| self.0.iter().find(|(group, _)| group == name));
         Arc::clone(&common.unwrap_or(&self.0[0]).1)
     }
 }

@@ -25,7 +25,8 @@ pub enum ChainFault {
     Mismatch,
 }
 
-pub(super) const SUPPORTED_KEYS: &str = "RSA (2048 to 4096 bits), ECDSA (P-256, P-384) or Ed25519";
+pub(super) const SUPPORTED_KEYS: &str =
+    "RSA (2048 to 8192 bits), ECDSA (P-256, P-384, P-521) or Ed25519";
 /// Most issuers that are put in order; further certificates keep their order.
 const ORDERED_ISSUERS_MAX: usize = 8;
 

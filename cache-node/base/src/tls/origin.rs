@@ -146,7 +146,7 @@ fn explain_refusal(error: &rustls::Error, leaf: &[u8], name: &ServerName<'_>) ->
         _ if is_unknown && is_self_signed && !is_constrained => {
             "is self-signed and not trusted; name a copy of it in origin_tls.ca".to_owned()
         }
-        _ if is_unsupported => "is from a CA with an unsupported key or hash, such as P-521 or \
+        _ if is_unsupported => "is from a CA with an unsupported key or hash, such as Ed448 or \
                                 SHA-1; use a CA with RSA, P-256 or P-384 and SHA-256, or name \
                                 the origin's own certificate in origin_tls.ca"
             .to_owned(),
@@ -228,7 +228,7 @@ mod tests {
         let leaf = issue(&KeyPair::generate().unwrap(), |_| {});
         let name = ServerName::try_from("a.test").unwrap();
         let cause = explain_refusal(&error.into(), &leaf, &name).unwrap();
-        assert!(cause.contains("P-521"), "{cause}");
+        assert!(cause.contains("Ed448"), "{cause}");
     }
 
     #[tokio::test]

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rustls::crypto::ring::Ticketer;
+use rustls::crypto::aws_lc_rs::Ticketer;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 
@@ -205,7 +205,7 @@ fn rank_renewal((from_s, to_s): (i64, i64), now_s: i64) -> (bool, i64) {
 
 #[cfg(test)]
 mod tests {
-    use rustls::NamedGroup::{X25519, secp256r1, secp384r1};
+    use rustls::NamedGroup::{X25519, X25519MLKEM768, secp256r1, secp384r1};
     use rustls::crypto::CryptoProvider;
     use rustls::version::{TLS12, TLS13};
     use rustls::{ClientConfig, HandshakeKind, NamedGroup, RootCertStore};
@@ -214,8 +214,9 @@ mod tests {
     use super::*;
     use crate::tls::provider;
 
-    /// Asserts that a client with this `provider` agrees on `group`, without a second greeting.
-    async fn assert_key_exchange(provider: Arc<CryptoProvider>, group: NamedGroup) {
+    /// Asserts that a client with this `provider` agrees on `groups` in TLS 1.3 and 1.2, without a second
+    /// greeting.
+    async fn assert_key_exchange(provider: Arc<CryptoProvider>, groups: [NamedGroup; 2]) {
         let folder = tempfile::tempdir().unwrap();
         let [cert, key] = ["cert.pem", "key.pem"].map(|name| folder.path().join(name));
         let made = rcgen::generate_simple_self_signed(["a.test".to_owned()]).unwrap();
@@ -224,7 +225,7 @@ mod tests {
         let acceptor = ServedTls::load(&cert, &key).unwrap().acceptor();
         let mut roots = RootCertStore::empty();
         roots.add(made.cert.der().clone()).unwrap();
-        for version in [&TLS13, &TLS12] {
+        for (version, group) in [&TLS13, &TLS12].into_iter().zip(groups) {
             let client = ClientConfig::builder_with_provider(Arc::clone(&provider))
                 .with_protocol_versions(&[version])
                 .unwrap()
@@ -253,13 +254,42 @@ mod tests {
         ] {
             let kx_groups = offered.iter().copied().map(find).collect();
             let client = CryptoProvider { kx_groups, ..CryptoProvider::clone(&supported) };
-            assert_key_exchange(Arc::new(client), offered[0]).await;
+            assert_key_exchange(Arc::new(client), [offered[0]; 2]).await;
         }
     }
 
     #[tokio::test]
-    async fn shoal_as_a_client_prefers_the_cheapest_key_exchange() {
-        assert_key_exchange(provider(), X25519).await;
+    async fn shoal_as_a_client_prefers_the_post_quantum_key_exchange() {
+        assert_key_exchange(provider(), [X25519MLKEM768, X25519]).await;
+    }
+
+    #[tokio::test]
+    async fn a_server_of_release_0_4_needs_no_second_greeting() {
+        let made = rcgen::generate_simple_self_signed(["a.test".to_owned()]).unwrap();
+        let kx_groups = vec![rustls::crypto::aws_lc_rs::kx_group::X25519];
+        let earlier = CryptoProvider { kx_groups, ..CryptoProvider::clone(&provider()) };
+        let key = rustls_pki_types::PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into());
+        let server = rustls::ServerConfig::builder_with_provider(Arc::new(earlier))
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_no_client_auth()
+            .with_single_cert(vec![made.cert.der().clone()], key)
+            .unwrap();
+        let mut roots = RootCertStore::empty();
+        roots.add(made.cert.der().clone()).unwrap();
+        let client = ClientConfig::builder_with_provider(provider())
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_root_certificates(roots)
+            .with_no_client_auth();
+        let (near, far) = tokio::io::duplex(1 << 16);
+        let connecting =
+            TlsConnector::from(Arc::new(client)).connect("a.test".try_into().unwrap(), near);
+        let accepting = tokio_rustls::TlsAcceptor::from(Arc::new(server)).accept(far);
+        let (near, _far) = tokio::try_join!(connecting, accepting).unwrap();
+        let (_, session) = near.get_ref();
+        let agreed = session.negotiated_key_exchange_group().map(|it| it.name());
+        assert_eq!((agreed, session.handshake_kind()), (Some(X25519), Some(HandshakeKind::Full)));
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! PURE. The digests that a response must have. `sources/verify.rs` hashes the bodies.
 
+use aws_lc_rs::digest::{Context, SHA256};
 use data_encoding::HEXLOWER;
-use ring::digest::{Context, SHA256};
 use shoal_http::message::digest::{self, Sha256};
 use shoal_http::message::hop::HeaderLookup;
 use shoal_http::upstream::RequestPolicy;

@@ -9,10 +9,10 @@
 
 use std::sync::Arc;
 
+use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use http::StatusCode;
-use ring::digest::{Context, SHA256};
 use shoal_base::tasks;
 use shoal_http::caching::parts;
 use shoal_http::message::digest::Sha256;

@@ -12,9 +12,9 @@
 
 use std::borrow::Cow;
 
+use aws_lc_rs::hmac;
 use data_encoding::{BASE64URL, BASE64URL_NOPAD};
 use http::HeaderMap;
-use ring::hmac;
 use shoal_base::secrets::SecretFile;
 use shoal_http::config::forwarded::ClientEndpoint;
 use shoal_http::message::cookies::{retain_cookies, split_cookies};

@@ -3,6 +3,7 @@
 //! Servers compute the signature from the path and query that they decode and encode again. Targets
 //! are therefore sent in that encoding ([`canonical`]), so that what is signed is what is sent.
 
+use aws_lc_rs::{digest, hmac};
 use data_encoding::HEXLOWER;
 use http::header::{CONTENT_TYPE, HOST, RANGE};
 use http::{HeaderMap, HeaderName, HeaderValue, Request};
@@ -10,7 +11,6 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_e
 use reqsign_aws_v4::{Credential, RequestSigner};
 use reqsign_core::crypto::CryptoProvider;
 use reqsign_core::{Context, SignRequest};
-use ring::{digest, hmac};
 use shoal_http::message::hop;
 
 const CONTENT_HASH: HeaderName = HeaderName::from_static("x-amz-content-sha256");

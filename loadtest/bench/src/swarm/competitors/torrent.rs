@@ -2,7 +2,7 @@
 
 use std::io::{self, Read};
 
-use ring::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY, digest};
+use aws_lc_rs::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY, digest};
 
 /// The piece size, equal to Shoal's chunk size for objects of this benchmark's size.
 pub(super) const PIECE_BYTES: usize = 256 * 1024;
