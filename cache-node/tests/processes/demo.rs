@@ -67,7 +67,13 @@ fn run_suggested_commands(script: &str) -> FinishedCommand {
     let script = &format!("{{\n{script}\n}} | LC_ALL=C tr -cd '[:print:]\\n'");
     let path = binary("shoal").parent().unwrap().display().to_string();
     let path = format!("{path}:{}", std::env::var("PATH").unwrap());
-    let done = run(Command::new("bash").args(["-euo", "pipefail", "-c", script]).env("PATH", path));
+    // A disk that other programs stall can cost the tier its leader. A user would follow the error's advice.
+    let done = until("the tier has a leader", RESPONSE_DEADLINE, || {
+        let done =
+            run(Command::new("bash").args(["-euo", "pipefail", "-c", script]).env("PATH", &path));
+        (!done.errors.contains("try again once `shoal status` shows that the tier has a leader"))
+            .then_some(done)
+    });
     assert_eq!(done.code, Some(0), "{}{}{script}", done.errors, done.output);
     done
 }
