@@ -132,7 +132,7 @@ impl Fills {
     /// The object that a growth number belongs to.
     pub fn grown_object(&self, key: &ObjectKey, growth: u64) -> Option<ObjectId> {
         let grown = self.grown.lock();
-        let found = grown.iter().rev().find(|known| (&known.0, known.1) == (key, growth));
+        let found = grown.iter().rev().find(|known| (known.1, &known.0) == (growth, key));
         found.map(|known| known.2)
     }
 
