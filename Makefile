@@ -168,5 +168,7 @@ docs: deps ## Write the tables of metrics and keys, the figures, the schemas of 
 	. ci/env.sh && SHOAL_WRITE_CRDS=1 cargo test --workspace --locked --test definitions
 	ci/draw-figures.py
 
-pictures: build ## Take the documents' pictures anew, in a browser
-	$(CARGO) test --workspace --locked --test processes -- --ignored pictures
+# BINARIES=folder takes programs that are already built.
+pictures: build ## Take the documents' pictures anew, from a release build in a browser
+	. ci/env.sh && PROFILE=release && . deploy/profile.sh && provide_binaries shoal shoal-loadtest \
+		&& SHOAL_TEST_BINARIES=$$(realpath "$$binaries") cargo test --workspace --locked --test processes -- --ignored pictures

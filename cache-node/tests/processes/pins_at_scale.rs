@@ -1,11 +1,11 @@
 //! Measures the time and memory of one large pin, and of many small ones, on three nodes.
 //!
 //! ```text
-//! SHOAL_PINS_PROGRAM=$PWD/target/release/shoal \
+//! SHOAL_TEST_BINARIES=$PWD/target/release \
 //!   cargo test --workspace --test processes pins_at_scale -- --ignored --nocapture
 //! ```
 //!
-//! Without `SHOAL_PINS_PROGRAM`, it measures the development build. `SHOAL_PINS_PERCENT` scales
+//! Without `SHOAL_TEST_BINARIES`, it measures the development build. `SHOAL_PINS_PERCENT` scales
 //! both cases down.
 
 #![expect(clippy::disallowed_methods, reason = "a measurement of real time")]
@@ -13,7 +13,7 @@
 use std::fmt::Write as _;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -150,8 +150,7 @@ fn measure(pin: impl FnOnce(&Cluster, &Site, &Members)) {
             thread::spawn(move || drop(serve(stream)));
         }
     });
-    let program = std::env::var_os("SHOAL_PINS_PROGRAM");
-    let program = program.map_or_else(|| env!("CARGO_BIN_EXE_shoal").into(), PathBuf::from);
+    let program = crate::common::binary("shoal");
     let setup = ClusterSetup::new(folder.path(), &origin).members(1, 3).program(&program);
     let cluster = setup.flags(&["--host", "a.test", "--store-budget", "2GiB"]).start();
     let staying = ["node-0", "node-1"].map(|it| restart_with_fast_repair(&cluster, it, &program));

@@ -32,9 +32,13 @@ pub(crate) use shared::{ClusterGuard, reserve_cluster, share_cluster};
 pub(crate) use turns::{Turn, turn, whole_turn, wide_turn};
 pub(crate) use versions::{VersionedOrigin, parse_version};
 
-/// The path of a workspace binary, which is built into the same folder as `shoal`.
+/// The path of a workspace binary, which is built into the same folder as `shoal`. `SHOAL_TEST_BINARIES` names
+/// another folder, such as that of a release build.
 pub(crate) fn binary(name: &str) -> PathBuf {
-    let path = PathBuf::from(env!("CARGO_BIN_EXE_shoal")).with_file_name(name);
+    let path = match std::env::var_os("SHOAL_TEST_BINARIES") {
+        Some(folder) => PathBuf::from(folder).join(name),
+        None => PathBuf::from(env!("CARGO_BIN_EXE_shoal")).with_file_name(name),
+    };
     assert!(path.exists(), "{} is missing: cargo build --workspace", path.display());
     path
 }

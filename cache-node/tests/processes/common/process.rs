@@ -35,7 +35,7 @@ pub(crate) fn until<T>(what: &str, deadline: Duration, mut check: impl FnMut() -
 
 /// Builds a command for the binary under test, without the caller's `SHOAL_` variables.
 pub(crate) fn shoal(arguments: &[&str]) -> Command {
-    let mut command = clean_command(Path::new(env!("CARGO_BIN_EXE_shoal")));
+    let mut command = clean_command(&super::binary("shoal"));
     command.args(arguments);
     command
 }

@@ -5,9 +5,11 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use crate::common::{Browser, ClusterSetup, Origin, Process, binary, turn, until};
+use crate::common::{Browser, ClusterSetup, Origin, Process, binary, run, turn, until};
 
 const FOLDER: &str = "../docs/images";
+/// Requests the popular objects, so that the pictures show a warm cache.
+const WARM_UP: [&str; 4] = ["--duration", "12s", "--shape", "ramp:20..250"];
 /// Long enough to fill the page's charts.
 const LOAD: &str = "70s";
 /// The deadline for the load to finish and write its report.
@@ -32,11 +34,17 @@ fn pictures_for_the_documents() {
     let origin = Origin::start(&[]);
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(3, 4).start();
     let report = folder.path().join("report.html");
-    let mut load = Command::new(binary("shoal-loadtest"));
-    load.args(["run", "--origin", origin.url(), "--duration", LOAD, "--rate", "250"]);
-    for node in 0..4 {
-        load.args(["--edge", cluster.edge_url(node)]);
-    }
+    let describe_load = |flags: &[&str]| {
+        let mut load = Command::new(binary("shoal-loadtest"));
+        load.args(["run", "--origin", origin.url()]).args(flags);
+        for node in 0..4 {
+            load.args(["--edge", cluster.edge_url(node)]);
+        }
+        load
+    };
+    let warmed = run(&mut describe_load(&WARM_UP));
+    assert_eq!(warmed.code, Some(0), "{}{}", warmed.output, warmed.errors);
+    let mut load = describe_load(&["--duration", LOAD, "--rate", "250"]);
     load.arg("--html").arg(&report);
     browser.set_width(WIDE);
     browser.open(&format!("{}/", cluster.admin_url("node-0")));
