@@ -3,11 +3,17 @@
 #
 #   PROFILE       dist (the default), release, dev or quick
 #   BINARIES      a folder with programs that are already built; nothing is compiled
+#   PGO           1 adds profile-guided optimisation to dist or release; see training.sh
 #   CARGO_FLAGS   further flags of cargo build
 
 profile=${PROFILE:-dist}
 if [[ ! $profile =~ ^(dist|release|dev|quick)$ ]]; then
     printf '%s: PROFILE is %s: use dist, release, dev or quick\n' "$0" "$profile" >&2
+    exit 64
+fi
+
+if [[ ! ${PGO:-0}:$profile =~ ^(0:.*|1:dist|1:release)$ ]]; then
+    printf '%s: PGO is %s, and PROFILE is %s: use PGO=0, or PGO=1 with dist or release\n' "$0" "$PGO" "$profile" >&2
     exit 64
 fi
 
@@ -29,7 +35,12 @@ compile_programs() {
                 ${ROCKSDB_LIB_DIR:+--no-default-features}
         done
     elif [ "$profile" != dev ]; then
-        SHOAL_PACKAGE=1 "${build[@]}" --workspace "${@/#/--bin=}"
+        build=(env SHOAL_PACKAGE=1 "${build[@]}" --workspace)
+        if [ "${PGO:-0}" = 1 ]; then
+            . deploy/training.sh
+            train_compiler "${build[@]}"
+        fi
+        "${build[@]}" "${@/#/--bin=}"
     elif [ "${#flags[@]}" -gt 0 ]; then
         "${build[@]}" --workspace "${@/#/--bin=}"
     else
