@@ -83,6 +83,8 @@ async fn the_report_says_whether_shoal_would_cost_more() {
     ] {
         let output = estimate(&format!("--price-gb 1 --price-requests 0 {CLUSTER} {flags}")).await;
         assert!(output.out.contains(wanted), "{flags}: {output:?}");
+        let (_, after) = output.out.split_once(": the bill ").unwrap();
+        assert!(after.contains("Without --position"), "{flags}: {output:?}");
     }
     let output = estimate("--price-gb 0 --price-requests 0 --price-node 20").await;
     assert!(output.out.contains("Shoal would cost at least 60 per month more."), "{output:?}");

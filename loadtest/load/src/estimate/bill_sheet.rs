@@ -73,6 +73,8 @@ impl EstimateReport {
         } else {
             format!("It would save {difference} per month: the bill falls {change}.")
         }];
+        // For a CDN's log, the right position can turn the verdict round.
+        findings.extend(bill.position.is_none().then(|| bill.describe_position().to_owned()));
         let least = after - bill.compute_zone_margin();
         findings.extend((after > before && least < before).then(|| {
             let saving = show_money(before - least);
