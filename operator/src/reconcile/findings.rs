@@ -145,7 +145,10 @@ fn describe(site: Option<&str>, finding: &ReportedFinding) -> String {
     let named = if names.is_empty() { String::new() } else { format!(" ({})", names.join(", ")) };
     let remedy = cause.remedy.replace("forwarded.trust", TRUST_SETTINGS);
     // The code of errors is `site`, which would only repeat the word.
-    let code = if finding.code == "site" { String::new() } else { format!(", {}", finding.code) };
+    let code = match finding.code.as_str() {
+        "site" => " is failing".to_owned(),
+        code => format!(", {code}"),
+    };
     format!("site {site}{code}: {}{named}. {remedy}", cause.explanation)
 }
 
@@ -198,7 +201,9 @@ mod tests {
         let subjects: Vec<_> = found.iter().map(|it| (it.site.as_deref(), it.critical)).collect();
         assert_eq!(subjects, [(None, false), (Some("shop"), true), (Some("images"), false)]);
         assert!(
-            found[1].message.starts_with("site shop: The origin itself sends the errors"),
+            found[1]
+                .message
+                .starts_with("site shop is failing: The origin itself sends the errors"),
             "{found:?}"
         );
         assert!(convert_report(ClusterReportResponse::default()).is_err());
