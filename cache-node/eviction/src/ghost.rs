@@ -72,22 +72,31 @@ impl Ghost {
         newest.entries += 1;
     }
 
-    pub(super) fn contains(&self, hash: u64) -> bool {
-        self.0.iter().any(|generation| generation.cells[generation.probe(hash)] != EMPTY)
-    }
-
     /// Returns an evicted entry, and forgets it.
     pub(super) fn recall(&mut self, hash: u64) -> Option<GhostEntry> {
+        let (entry, generation, at) = self.locate(hash)?;
+        self.0[generation].cells[at] = RECALLED;
+        Some(entry)
+    }
+
+    /// Returns the newest eviction of `hash`.
+    pub(super) fn find(&self, hash: u64) -> Option<GhostEntry> {
+        self.locate(hash).map(|(entry, ..)| entry)
+    }
+
+    /// Also returns the numbers of the entry's generation and cell.
+    fn locate(&self, hash: u64) -> Option<(GhostEntry, usize, usize)> {
         let mut evictions = 0;
-        for generation in &mut self.0 {
+        for (number, generation) in self.0.iter().enumerate() {
             evictions += generation.entries;
             let at = generation.probe(hash);
-            if generation.cells[at] != EMPTY {
-                let cell = std::mem::replace(&mut generation.cells[at], RECALLED);
+            let cell = generation.cells[at];
+            if cell != EMPTY {
                 let place = (cell >> USES_BITS) as usize % (1 << PLACE_BITS);
                 let earlier = (place * generation.entries_max).div_ceil(1 << PLACE_BITS);
                 let uses = (cell % (1 << USES_BITS)) as u8;
-                return Some(GhostEntry { uses, later_evictions: evictions - earlier - 1 });
+                let later_evictions = evictions - earlier - 1;
+                return Some((GhostEntry { uses, later_evictions }, number, at));
             }
         }
         None
@@ -106,7 +115,7 @@ mod tests {
     fn newest_evictions_are_recalled_once_with_their_uses_and_order() {
         let mut ghost = Ghost::default();
         (0..1000).for_each(|number| ghost.remember(hash(number), (number % 16) as u8, 100));
-        assert!((0..850).all(|number| !ghost.contains(hash(number))));
+        assert!((0..850).all(|number| ghost.find(hash(number)).is_none()));
         for number in 850..1000 {
             let later_evictions = 999 - number as usize;
             let expected = GhostEntry { uses: (number % 16) as u8, later_evictions };
@@ -114,6 +123,6 @@ mod tests {
             assert_eq!(ghost.recall(hash(number)), None);
         }
         ghost.remember(hash(999), 0, 100);
-        assert!(ghost.contains(hash(999)), "a second eviction is remembered too");
+        assert!(ghost.find(hash(999)).is_some(), "a second eviction is remembered too");
     }
 }

@@ -74,11 +74,11 @@ impl<K: Copy + Eq + Hash> Policy<K> {
         self.entries.push(PolicyEntry { key, bytes, stamp });
     }
 
-    /// Returns whether `key` was offered or evicted recently. Otherwise remembers it, as if it had
-    /// been inserted and evicted at once.
-    pub fn on_offer(&mut self, key: &K) -> bool {
+    /// Returns whether `key` is among about `recent` keys that were offered or evicted last. Otherwise
+    /// remembers it, as if it had been inserted and evicted at once.
+    pub fn on_offer(&mut self, key: &K, recent: usize) -> bool {
         let hash = hash_key(key);
-        let is_known = self.ranking.was_evicted(hash);
+        let is_known = self.ranking.count_later_evictions(hash).is_some_and(|later| later < recent);
         if !is_known {
             self.ranking.on_evict(hash, 0, self.entries.len());
         }

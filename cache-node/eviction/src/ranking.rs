@@ -142,7 +142,12 @@ impl Ranking {
 
     /// Whether the key with this hash was evicted recently.
     pub fn was_evicted(&self, hash: u64) -> bool {
-        self.ghost.contains(mix(hash))
+        self.count_later_evictions(hash).is_some()
+    }
+
+    /// About how many entries were evicted after the key with this hash; `None` unless that was recent.
+    pub(super) fn count_later_evictions(&self, hash: u64) -> Option<usize> {
+        self.ghost.find(mix(hash)).map(|evicted| evicted.later_evictions)
     }
 
     fn move_weight(&mut self, per_turn: f64, entries: usize) {

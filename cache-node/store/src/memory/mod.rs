@@ -178,14 +178,17 @@ impl MemoryCache {
         self.put((file, CacheSection::Chunk(index)), CachedValue::Chunk(chunk), bytes);
     }
 
-    /// Caches a chunk that is cheap to read again, if there is free room or it was offered or
-    /// evicted recently. A chunk that is read only once thus evicts nothing, and the next read
-    /// reuses its buffer while that is still in the CPU's cache.
+    /// Caches a chunk that is cheap to read again, if there is free room, or if a cache full of such
+    /// chunks would still have it since its last offer or eviction. A chunk that is read rarely thus
+    /// evicts nothing, and the next read reuses its buffer while that is still in the CPU's cache.
     pub(super) fn offer_chunk(&self, file: FileId, index: u32, chunk: &Bytes) {
         let slot = (file, CacheSection::Chunk(index));
         let charge = chunk.len() as u64 + ENTRY_BYTES;
+        let fitting = (self.limit_bytes / charge) as usize / self.shards.len();
         self.change_shard(&slot, |entries, freed| {
-            if self.bytes() + charge <= self.limit_bytes || entries.eviction.on_offer(&slot) {
+            if self.bytes() + charge <= self.limit_bytes
+                || entries.eviction.on_offer(&slot, fitting)
+            {
                 self.insert(entries, slot, CachedValue::Chunk(chunk.clone()), charge, freed);
             }
         });

@@ -47,6 +47,18 @@ fn offered_chunk_evicts_others_only_at_its_second_offer() {
 }
 
 #[test]
+fn repeated_scan_evicts_nothing_beside_many_small_entries() {
+    let memory = memory(1_000_000);
+    (0..200).for_each(|index| memory.put_chunk(FileId(2), index, chunk(10)));
+    for index in (0..50).cycle().take(200) {
+        memory.offer_chunk(FileId(1), index, &chunk(100_000));
+    }
+    let cached: Vec<_> = (0..50).filter(|at| memory.has_chunk(FileId(1), *at)).collect();
+    assert_eq!(cached, [0, 1, 2, 3, 4, 5, 6, 7, 8]);
+    assert!((0..200).all(|index| memory.has_chunk(FileId(2), index)));
+}
+
+#[test]
 fn zero_limit_caches_nothing() {
     let memory = memory(0);
     memory.put_chunk(FileId(1), 0, chunk(0));
