@@ -106,9 +106,9 @@ impl Inventory {
             || on_heap(|| self.search.is_on_peers(site, key)).await
     }
 
-    /// Whether the whole part with that key is stored here.
+    /// Whether the whole part with that key is stored or borrowed here.
     pub(crate) fn has_part(&self, key: &ObjectKey) -> bool {
-        matches!(self.store.holding(key), Some((_, None)))
+        self.has_whole_object(key) || self.store.has_borrowed(key)
     }
 
     /// The head of a key's object, here or on another node, unless a purge covers it.

@@ -121,8 +121,8 @@ impl ObjectKeeper {
             if let Some(stored) = stored {
                 let parts = list_parts(stored.manifest().head());
                 keys.extend(parts.iter().map(|part| part.key(&self.engine.secret, &key)));
-                if stored.is_whole() && keys.iter().all(|part| self.engine.inventory.has_part(part))
-                {
+                let inventory = &self.engine.inventory;
+                if stored.is_whole() && keys.iter().all(|part| inventory.has_whole_object(part)) {
                     let Some(_) = on_heap(|| self.engine.gate.keep_on_disk(stored)).await else {
                         break;
                     };
@@ -148,9 +148,10 @@ impl ObjectKeeper {
             let absent = (0..manifest.chunk_count()).filter(|chunk| !stored.has_chunk(*chunk));
             return Some((id, absent.map(|chunk| u64::from(manifest.chunk_length(chunk))).sum()));
         }
+        let Engine { inventory, secret, .. } = &*self.engine;
         let absent = list_parts(manifest.head())
             .into_iter()
-            .filter(|part| !self.engine.inventory.has_part(&part.key(&self.engine.secret, key)));
+            .filter(|part| !inventory.has_whole_object(&part.key(secret, key)));
         let bytes = absent.map(|part| part.range()).map(|range| range.end - range.start).sum();
         Some((id, bytes))
     }

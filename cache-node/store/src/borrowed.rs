@@ -93,6 +93,11 @@ impl Store {
         self.shared.table.lock_key(key).add_uses(count)
     }
 
+    /// Whether the key's object is borrowed. Does not count as a use.
+    pub fn has_borrowed(&self, key: &ObjectKey) -> bool {
+        self.shared.disk.memory.has_borrowed(key)
+    }
+
     /// Drops the key's object if it is borrowed.
     pub fn forget_borrowed(&self, key: &ObjectKey) {
         self.shared.disk.memory.forget_borrowed(key);

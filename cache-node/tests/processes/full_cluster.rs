@@ -176,6 +176,41 @@ fn a_full_node_stores_a_large_object_of_a_peer_only_at_its_second_read() {
 }
 
 #[test]
+fn a_full_cluster_writes_each_part_of_a_range_once() {
+    const PARTS: usize = 20;
+    let _turn = wide_turn();
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
+    let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, 2);
+    let cluster = setup.flags(&["--store-budget", "64MiB"]).start();
+    count_misses(&cluster, &origin, &[0, 1], (160, 1 << 20));
+    let count_stored = || {
+        until("all fills have ended", Duration::from_secs(30), || {
+            (cluster.metric("super-0", "shoal_index_leases") == 0.0).then_some(())
+        });
+        sum_metric(&cluster, &["node-0", "node-1"], "shoal_store_objects_stored_total")
+    };
+    let path = format!("/o/{}/film", PARTS << 20);
+    let film = origin.body(&path);
+    let sent_before = origin.bytes_for(&path);
+    let stored_before = count_stored();
+    for node in [0, 1] {
+        let reply = cluster.edge(node).request("GET", &path, &[("range", "bytes=0-")]).unwrap();
+        assert!(reply.head.status == 206 && reply.body == film);
+    }
+    // Each node also has the file's outline.
+    let stored = count_stored() - stored_before;
+    assert!(stored <= PARTS as f64 + 2.0, "{stored} objects for {PARTS} parts");
+
+    // Half of the parts are only in the node's memory now.
+    let prefetch = cluster.control("node-0", &["prefetch", &format!("{}{path}", origin.url())]);
+    assert_eq!(prefetch.code, Some(0), "{}", prefetch.errors);
+    cluster.kill("node-1");
+    assert!(cluster.edge(0).get(&path).unwrap().body == film);
+    assert_eq!(origin.bytes_for(&path) - sent_before, film.len() as u64);
+}
+
+#[test]
 fn a_purge_covers_objects_that_nodes_have_only_in_memory() {
     let cluster = share_cluster(3);
     let origin = VersionedOrigin::start();

@@ -12,6 +12,7 @@ use shoal_http::caching::origin_compression::needs_range_from_origin;
 use shoal_http::caching::{parts, serve};
 use shoal_proto::ObjectHead;
 use shoal_store::StoredObject;
+use shoal_swarm::Live;
 use shoal_tier::directory::Directory;
 
 use super::Gate;
@@ -92,6 +93,15 @@ impl Readable {
     pub(crate) async fn wait_for_store(&self) -> Result<Self> {
         let object = ObjectState::Stored(self.wait_until_stored().await?);
         Ok(Self(FoundObject { object, ..self.0.clone() }))
+    }
+
+    /// Waits until the object is complete, and returns it from this node's disk. `None` if its source
+    /// fails, or the disk refuses it.
+    pub(crate) async fn keep_on_disk(&self, gate: &Gate) -> Option<Self> {
+        // Another request may be filling the object, and would stop if nobody read it.
+        let _reader = self.growing().map(Live::read);
+        let stored = gate.keep_on_disk(self.wait_until_stored().await.ok()?).await?;
+        Some(Self(FoundObject { object: ObjectState::Stored(stored), ..self.0.clone() }))
     }
 
     /// The same object with the head that it is stored with.

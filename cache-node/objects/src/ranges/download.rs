@@ -187,11 +187,9 @@ impl Assembly {
         self.find_part(number, range, None).await.ok()
     }
 
-    /// Keeps a part for the client once it is stored.
+    /// Keeps a part for the client on the disk, since memory has no room for so many.
     async fn hold_part(&self, (part, found): (ObjectPart, Readable)) {
-        // Another request may be filling the part, and would stop if nobody read it.
-        let _reader = found.growing().map(Live::read);
-        let Ok(held) = found.wait_for_store().await else { return };
+        let Some(held) = found.keep_on_disk(&self.engine.gate).await else { return };
         let is_ahead = part.number > *self.current_part.borrow();
         if is_ahead && !self.is_found(part.number) {
             self.found_parts.lock().push((part, held));

@@ -398,6 +398,10 @@ impl Assembly {
             Some(found) => found,
             None => self.find_part(number, &range, reads).await.map_err(BodyError::new)?,
         };
+        if self.request.is_from_node && found.is_borrowed() {
+            // A prefetch checks in the end that the disk has every part.
+            on_heap(|| found.keep_on_disk(&self.engine.gate)).await;
+        }
         let bytes = part.range();
         let within = |at: u64| at.clamp(bytes.start, bytes.end) - bytes.start;
         let request = self.request.for_part(&self.engine.secret, part, None);

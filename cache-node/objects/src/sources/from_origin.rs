@@ -270,7 +270,10 @@ impl OriginFill<'_> {
     }
 
     /// Creates the growing object for a fill.
-    async fn begin_fill(&self, head: ObjectHead) -> Result<Arc<PartialObject>, StoreError> {
+    pub(super) async fn begin_fill(
+        &self,
+        head: ObjectHead,
+    ) -> Result<Arc<PartialObject>, StoreError> {
         let engine = &self.job.engine;
         let length = head.length.unwrap_or(0);
         if !engine.store.has_spare_room(length)

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use shoal_base::heap::on_heap;
 use shoal_base::metrics::ResponseSource;
+use shoal_http::caching::parts::PART_BYTES;
 use shoal_proto::ObjectHead;
 use shoal_store::StoredObject;
 use shoal_swarm::SmallObject;
@@ -25,12 +26,13 @@ use crate::request::want::Lookup;
 use crate::response::found::FoundObject;
 
 impl FlightJob {
-    /// Whether the flight only reads for clients. Copies, prefetches and parts belong on this node's disk.
+    /// Whether the flight only reads for clients. Copies and prefetches belong on this node's disk. So do
+    /// parts while it has room, since a large file would displace everything else from memory.
     pub(super) fn reads_through(&self) -> bool {
         self.reads_response
             && !matches!(self.purpose, FlightPurpose::Copy(_))
             && !self.request.is_from_node
-            && self.request.part().is_none()
+            && (self.request.part().is_none() || !self.engine.store.has_spare_room(PART_BYTES))
             && !self.must_confirm
             && self.engine.directory.knows_all_purges()
     }

@@ -215,6 +215,12 @@ impl MemoryCache {
         })
     }
 
+    pub(super) fn has_borrowed(&self, key: &ObjectKey) -> bool {
+        let slot = slot_for_key(key);
+        let entries = read(&self.shard_for(&slot).entries);
+        matches!(entries.get(&slot), Some(CachedValue::Borrowed(it)) if it.head().key == *key)
+    }
+
     pub(super) fn put_borrowed(&self, object: BorrowedObject) {
         let bytes = object.described.bytes() + object.described.manifest.length();
         self.put(slot_for_key(&object.head().key), CachedValue::Borrowed(object), bytes);

@@ -92,7 +92,7 @@ impl OriginFill<'_> {
             let message = error.to_string();
             return FlightEnd::failed(error).notify_followers(Reason::Origin, message).into_step();
         }
-        let begun = match self.job.engine.store.begin(head.clone()).await {
+        let begun = match self.begin_fill(head.clone()).await {
             // An earlier part of the same response may be stored: this one passes through memory.
             Err(error) if error.is_disk_error() => {
                 self.job.engine.store.begin_unstored(head, &error)
