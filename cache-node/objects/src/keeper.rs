@@ -116,11 +116,10 @@ impl ObjectKeeper {
         while clock::since(begun) < STORE_WAIT {
             // Read first: an object is stored before its flight and its growth end.
             let is_arriving = self.is_arriving(&key);
-            let stored = self.engine.store.get(&key).await;
-            let mut keys = Vec::new();
-            if let Some(stored) = stored {
+            if let Some(stored) = self.engine.store.get(&key).await {
                 let parts = list_parts(stored.manifest().head());
-                keys.extend(parts.iter().map(|part| part.key(&self.engine.secret, &key)));
+                let mut keys: Vec<_> =
+                    parts.iter().map(|part| part.key(&self.engine.secret, &key)).collect();
                 let inventory = &self.engine.inventory;
                 if stored.is_whole() && keys.iter().all(|part| inventory.has_whole_object(part)) {
                     let Some(_) = on_heap(|| self.engine.gate.keep_on_disk(stored)).await else {
@@ -131,7 +130,7 @@ impl ObjectKeeper {
                     return Ok(keys);
                 }
             }
-            if !is_arriving && keys.is_empty() {
+            if !is_arriving {
                 break;
             }
             tokio::time::sleep(STORE_CHECK_INTERVAL).await;

@@ -187,11 +187,6 @@ impl PartialObject {
         self.shared.memory_budget()
     }
 
-    /// Whether the object will be only in memory.
-    pub fn is_borrowed(&self) -> bool {
-        lock(&self.state).borrowed.is_some()
-    }
-
     /// The length of a chunk; that of a whole chunk while the body's length is unknown.
     pub(super) fn written_length(&self, index: u32) -> u32 {
         lock(&self.state).written.chunk_length(index)

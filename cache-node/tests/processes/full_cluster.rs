@@ -176,13 +176,20 @@ fn a_full_node_stores_a_large_object_of_a_peer_only_at_its_second_read() {
 }
 
 #[test]
-fn a_full_cluster_writes_each_part_of_a_range_once() {
+fn a_full_cluster_writes_each_part_of_a_range_once_and_can_prefetch_its_file() {
+    // With little memory, the prefetch gets the other node's parts anew. Otherwise it finds them borrowed.
+    for memory in ["1MiB", "192MiB"] {
+        check_parts_in_full_cluster(memory);
+    }
+}
+
+fn check_parts_in_full_cluster(memory: &str) {
     const PARTS: usize = 20;
     let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
     let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, 2);
-    let cluster = setup.flags(&["--store-budget", "64MiB"]).start();
+    let cluster = setup.flags(&["--store-budget", "64MiB", "--store-memory", memory]).start();
     count_misses(&cluster, &origin, &[0, 1], (160, 1 << 20));
     let count_stored = || {
         until("all fills have ended", Duration::from_secs(30), || {
@@ -202,7 +209,6 @@ fn a_full_cluster_writes_each_part_of_a_range_once() {
     let stored = count_stored() - stored_before;
     assert!(stored <= PARTS as f64 + 2.0, "{stored} objects for {PARTS} parts");
 
-    // Half of the parts are only in the node's memory now.
     let prefetch = cluster.control("node-0", &["prefetch", &format!("{}{path}", origin.url())]);
     assert_eq!(prefetch.code, Some(0), "{}", prefetch.errors);
     cluster.kill("node-1");

@@ -398,9 +398,11 @@ impl Assembly {
             Some(found) => found,
             None => self.find_part(number, &range, reads).await.map_err(BodyError::new)?,
         };
-        if self.request.is_from_node && found.is_borrowed() {
-            // A prefetch checks in the end that the disk has every part.
-            on_heap(|| found.keep_on_disk(&self.engine.gate)).await;
+        // A prefetch needs all parts on this disk, and a full node would evict each for the next.
+        if self.request.is_from_node
+            && let Some(kept) = on_heap(|| found.keep_on_disk(&self.engine.gate)).await
+        {
+            self.engine.store.expect_use(&kept.head().key);
         }
         let bytes = part.range();
         let within = |at: u64| at.clamp(bytes.start, bytes.end) - bytes.start;

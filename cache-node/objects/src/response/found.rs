@@ -77,15 +77,6 @@ impl FoundObject {
         matches!(self.object, ObjectState::Lent(_))
     }
 
-    /// Whether this node has or receives the object only in memory.
-    pub(crate) fn is_borrowed(&self) -> bool {
-        match &self.object {
-            ObjectState::Stored(object) => object.is_borrowed(),
-            ObjectState::Growing(live) => live.is_borrowed(),
-            ObjectState::Lent(_) => false,
-        }
-    }
-
     /// Marks the object as revalidated. `head`, if given, applies to this request only.
     pub(crate) fn confirmed(self, head: Option<ObjectHead>) -> Self {
         Self { lookup: Lookup::Revalidated, confirmed: head.map(Arc::new), ..self }

@@ -113,8 +113,11 @@ impl FlightJob {
         };
         match self.commit_grown(live, length, 0).await {
             Ok(stored) => {
-                // New requests find the object in the store from here on.
-                self.land(FlightEnd::default());
+                // New requests find the object in the store from here on. But memory may lose a part
+                // before its owner has it, and just when its client arrives.
+                if !stored.is_borrowed() || self.request.part().is_none() {
+                    self.land(FlightEnd::default());
+                }
                 let publisher = ObjectPublisher::new(self);
                 on_heap(|| publisher.place_filled(&stored, live.head())).await;
                 self.request_late_copies(live, stored.object_id());
