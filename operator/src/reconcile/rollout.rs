@@ -73,6 +73,9 @@ async fn purge_if_ended(
     let rollout = format!("{}/{revision}", deployment.uid().unwrap_or_default());
     let done = format!("{name} revision {revision}: the site was purged after its rollout");
     if purged.as_ref() != Some(&rollout) {
+        *purged = read_purged_rollout(context, site).await?;
+    }
+    if purged.as_ref() != Some(&rollout) {
         if !read_facts(&deployment).has_replaced_pods() {
             let why = format!("{name} revision {revision} has old pods, or no available one");
             return Ok((waiting("RollingOut", why), None));
@@ -108,6 +111,12 @@ async fn purge_if_ended(
         context.event(site, EventType::Normal, "Purged", &done).await;
     }
     Ok((condition_update(CONDITION, true, "Purged", done), None))
+}
+
+/// Asks the API server, because the watch may not have delivered the status of the last purge yet.
+async fn read_purged_rollout(context: &Context, site: &CacheSite) -> Result<Option<String>> {
+    let current = context.api::<CacheSite>(site).get_opt(&site.name_any()).await;
+    Ok(current.during("read the CacheSite")?.and_then(|it| it.status?.purged_rollout))
 }
 
 /// PURE. Only [`SWITCHING`] has the status Unknown, so the condition's time is when the wait began.
