@@ -167,6 +167,12 @@ install_packages() {
 
 [ "${#packages[@]}" -eq 0 ] || install_packages
 
+# Debian's package serves only Debian's own Python.
+if wants charts && ! python3 -c 'import yaml' >/dev/null 2>&1; then
+    python3 -m pip install --quiet --disable-pip-version-check --root-user-action=ignore PyYAML==6.0.5 ||
+        give_up "$(command -v python3) lacks PyYAML, and pip could not install it"
+fi
+
 command -v cargo >/dev/null 2>&1 ||
     give_up "cargo is missing: install Rust from https://rustup.rs, then open a new shell"
 cargo --version >/dev/null ||
