@@ -115,8 +115,8 @@ impl<'a> FlightDriver<'a> {
                 FlightStep::Copy(copy) => {
                     on_heap(|| self.job.take_copy(*copy, &mut self.pulls, &mut self.unshared)).await
                 }
-                FlightStep::Pull(holders) => self.pull(holders).await,
-                FlightStep::Follow(filler) => self.follow(filler).await,
+                FlightStep::Pull(holders) => self.pull(*holders).await,
+                FlightStep::Follow(filler) => self.follow(*filler).await,
                 FlightStep::Fill(lease) => self.fill(lease).await,
                 FlightStep::FetchRest(live) => on_heap(|| self.job.fetch_rest(&live)).await,
                 FlightStep::NextSource => return None,
@@ -206,7 +206,8 @@ impl<'a> FlightDriver<'a> {
             AcquireOutcome::Have { head, holders, fence_position } => {
                 self.job.checked_position = fence_position;
                 self.job.entry.ended(Reason::Gone, "this node pulls the object from its holders");
-                ObjectHolders::new(&head, holders).map_or(FlightStep::NextSource, FlightStep::Pull)
+                let holders = ObjectHolders::new(&head, holders).map(Box::new);
+                holders.map_or(FlightStep::NextSource, FlightStep::Pull)
             }
             // A client that the origin may refuse must not become the next filler.
             AcquireOutcome::Follow { .. }
@@ -218,7 +219,7 @@ impl<'a> FlightDriver<'a> {
             }
             AcquireOutcome::Follow { lease, filler, .. } => {
                 self.job.entry.ended(Reason::Gone, "this node follows another's fill");
-                FlightStep::Follow(RemoteFill { node: filler, lease })
+                FlightStep::Follow(Box::new(RemoteFill { node: filler, lease }))
             }
             AcquireOutcome::Fill(lease) => FlightStep::Fill(Some(lease)),
             AcquireOutcome::Pass => {

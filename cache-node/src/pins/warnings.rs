@@ -74,7 +74,7 @@ impl PinCalls {
     /// Probes the upstreams of public pins for as long as somebody reads their state from this node.
     pub(crate) async fn keep_probing_upstreams(self) {
         let refusals = &self.keeper.refusals;
-        for round in 0_usize.. {
+        for round in 0..usize::MAX {
             tokio::time::sleep(ROUND_PAUSE).await;
             let mut rows = self.list_public_rows();
             let serials: HashSet<_> = rows.iter().map(|pin_row| pin_row.serial).collect();

@@ -46,7 +46,7 @@ impl Budget {
     /// Reserves bytes if they are available now.
     pub(super) fn reserve(self: &Arc<Self>, bytes: u64) -> Option<Reservation> {
         let add = |used: u64| used.checked_add(bytes).filter(|sum| *sum <= self.limit_bytes);
-        self.used_bytes.fetch_update(Ordering::AcqRel, Ordering::Acquire, add).ok()?;
+        self.used_bytes.try_update(Ordering::AcqRel, Ordering::Acquire, add).ok()?;
         self.gauge.add(gauge_value(bytes));
         Some(Reservation { budget: Arc::clone(self), bytes })
     }

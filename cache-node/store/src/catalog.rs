@@ -218,7 +218,7 @@ impl Catalog {
     /// Syncs the log if enough was written since the last sync. Only one of several callers waits.
     pub(super) fn sync_when_due(&self) -> Result<()> {
         let due = |bytes: u64| (bytes >= SYNC_BYTES).then_some(0);
-        match self.unsynced_bytes.fetch_update(Ordering::AcqRel, Ordering::Acquire, due) {
+        match self.unsynced_bytes.try_update(Ordering::AcqRel, Ordering::Acquire, due) {
             Ok(_) => self.sync(),
             Err(_) => Ok(()),
         }

@@ -43,7 +43,7 @@ impl PromisedRoom {
     /// Adds `bytes` to the total, and also returns the sum; `None` if it overflows.
     fn claim(total_bytes: &Arc<AtomicU64>, bytes: u64) -> Option<(Self, u64)> {
         let add = |total: u64| total.checked_add(bytes);
-        let before = total_bytes.fetch_update(Ordering::AcqRel, Ordering::Acquire, add).ok()?;
+        let before = total_bytes.try_update(Ordering::AcqRel, Ordering::Acquire, add).ok()?;
         let room = Self { total_bytes: Arc::clone(total_bytes), bytes: AtomicU64::new(bytes) };
         Some((room, before + bytes))
     }

@@ -2,6 +2,7 @@
 //! body begins with a line that names it, so a history shows whose bytes a client received.
 
 use bytes::Bytes;
+use data_encoding::HEXLOWER;
 use sha2::{Digest, Sha256};
 
 use crate::scenario::{CredentialLocation, Delivery, Quirk, Trouble, User, Validator};
@@ -177,5 +178,5 @@ pub(crate) fn modification_date(version: u32) -> String {
 }
 
 pub(crate) fn sha256_hex(bytes: &[u8]) -> String {
-    format!("{:x}", Sha256::digest(bytes))
+    HEXLOWER.encode(&Sha256::digest(bytes))
 }

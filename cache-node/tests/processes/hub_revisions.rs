@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
+use data_encoding::HEXLOWER;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
@@ -52,7 +53,7 @@ fn weights_are_downloaded_once_for_all_revisions() {
             return send(asked, out, "403 Forbidden", b"gated");
         }
         let seed = if asked.target.contains("/main/") { branch.load(Relaxed) as u8 } else { 1 };
-        let sha256 = format!("{:x}", Sha256::digest(generate_bytes(seed, LENGTH)));
+        let sha256 = HEXLOWER.encode(&Sha256::digest(generate_bytes(seed, LENGTH)));
         let is_stranger = asked.head.contains("bearer stranger");
         let file = if is_stranger { "login".to_owned() } else { seed.to_string() };
         let head = format!(

@@ -76,7 +76,7 @@ pub(crate) fn normalize_pattern(
     paths: &PathPattern,
     opens: bool,
 ) -> Option<PathPattern> {
-    let text = Some(paths.pattern()).filter(|_| preset == Some("pypi"))?;
+    let text = (preset == Some("pypi")).then(|| paths.pattern())?;
     let normalize_others = || {
         let (folder, file) = text.rsplit_once('/').unwrap_or(("", text));
         let file = file.trim_start_matches('*');

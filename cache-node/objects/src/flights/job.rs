@@ -40,9 +40,9 @@ pub(crate) enum FlightStep {
     /// Take a copy that another node requested.
     Copy(Box<CopyRequest>),
     /// Pull the object from nodes that have it.
-    Pull(ObjectHolders),
+    Pull(Box<ObjectHolders>),
     /// Follow the fill that runs on another node.
-    Follow(RemoteFill),
+    Follow(Box<RemoteFill>),
     /// Fetch it from its origin, under a lease if the key's home gave one.
     Fill(Option<GrantedLease>),
     /// Fetch the rest from the origin for the current readers, because the disk rejects writes.

@@ -131,7 +131,7 @@ impl FlightJob {
             }
             _ => {
                 self.entry.ended(Reason::Gone, "this node returns to the object's holders");
-                return FlightStep::Pull(holders);
+                return FlightStep::Pull(Box::new(holders));
             }
         };
         self.engine.metrics.fills_resumed.inc();

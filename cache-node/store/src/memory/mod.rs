@@ -338,7 +338,7 @@ impl MemoryCache {
     ) -> bool {
         let add = |bytes: u64| bytes.checked_add(charge).filter(|sum| *sum <= self.limit_bytes);
         let total = &self.totals.charged_bytes;
-        while total.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_err() {
+        while total.try_update(Ordering::Relaxed, Ordering::Relaxed, add).is_err() {
             entries.eviction.advance_to(self.now_bytes());
             let policy = &entries.eviction;
             let own = policy.propose_victim(policy, self.bytes(), |held| *held == slot);

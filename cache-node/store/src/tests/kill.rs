@@ -56,7 +56,7 @@ fn child(test: &str, dir: &Path, seed: u64) -> Child {
 async fn child_that_stores_until_killed() {
     let Ok(dir) = std::env::var(DIRECTORY) else { return };
     let store = open(Path::new(&dir), 1024 * MIB, MIB).await;
-    for number in 0.. {
+    for number in 0..u64::MAX {
         put(&store, number, length(number)).await;
         writeln!(std::io::stdout(), "finished {number}").unwrap();
     }

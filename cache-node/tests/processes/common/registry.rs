@@ -1,6 +1,6 @@
 //! The token server and the access rules of a scripted registry. A test's script serves the content.
 
-use data_encoding::BASE64;
+use data_encoding::{BASE64, HEXLOWER};
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
@@ -8,7 +8,7 @@ use super::ScriptedRequest;
 
 /// Returns the digest by which a registry addresses these bytes.
 pub(crate) fn digest(bytes: &[u8]) -> String {
-    format!("sha256:{:x}", Sha256::digest(bytes))
+    format!("sha256:{}", HEXLOWER.encode(&Sha256::digest(bytes)))
 }
 
 /// A registry that requires a token for every request. Tokens are in lower case, and a client may

@@ -62,8 +62,8 @@ impl HolderLayout {
     fn hash(&self, stream: u64, number: u64) -> [u8; 32] {
         let mut rng = Xoshiro256::new(self.seed ^ number.rotate_left(20), stream);
         let mut hash = [0; 32];
-        for word in hash.chunks_exact_mut(8) {
-            word.copy_from_slice(&rng.next_u64().to_le_bytes());
+        for word in hash.as_chunks_mut().0 {
+            *word = rng.next_u64().to_le_bytes();
         }
         hash
     }

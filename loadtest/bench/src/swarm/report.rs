@@ -288,7 +288,7 @@ fn costs(results: &SwarmResults) -> Vec<(&'static str, String)> {
 
 /// Link utilization in percent, averaged over pairs of samples.
 fn percent(results: &SwarmResults, of: fn(&LinkUtilization) -> f64) -> String {
-    let pairs = results.line_use.chunks_exact(2);
+    let pairs = results.line_use.as_chunks::<2>().0.iter();
     let means = pairs.map(|pair| pair.iter().map(of).sum::<f64>() / pair.len() as f64);
     means.map(|mean| format!("{:.0}", mean * 100.0)).collect::<Vec<_>>().join(" ")
 }

@@ -52,7 +52,10 @@ fn any_capability(rng: &mut SimRng) -> NodeResources {
         cores: rng.between((1, 64)) as u32,
         memory_bytes: rng.between((1, 256)) * GIB,
         disk_free_bytes: rng.between((0, 2_000)) * GIB,
-        bandwidth_bytes_s: Some(rng.below(2 * GIB)).filter(|_| rng.one_in(2)),
+        bandwidth_bytes_s: {
+            let bytes_s = rng.below(2 * GIB);
+            rng.one_in(2).then_some(bytes_s)
+        },
     }
 }
 

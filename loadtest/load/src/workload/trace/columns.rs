@@ -13,7 +13,7 @@ use super::reading::{RequestTexts, is_plain_name};
 use super::time::{TimestampUnit, is_ambiguous_serial};
 
 /// Cell delimiters, in the order in which they are tried.
-const DELIMITERS: [u8; 4] = [b',', b';', b'\t', b' '];
+const DELIMITERS: [u8; 4] = *b",;\t ";
 /// Recognized column names, in lower case and with `_` for any character that is not a letter or
 /// digit. The first name in the list that the heading contains is used.
 const IDS: &str = "id obj_id object_id object obj key url uri path target request_uri name file \

@@ -41,7 +41,7 @@ async fn child_that_writes_until_killed() {
     let term = vote.map_or(1, |vote| vote.leader_id.term + 1);
     store.save_vote(&Vote::new_committed(term, 1)).await.unwrap();
     writeln!(std::io::stdout(), "voted {term}").unwrap();
-    for index in first.. {
+    for index in first..u64::MAX {
         store.blocking_append([entry(term, index)]).await.unwrap();
         writeln!(std::io::stdout(), "acknowledged {index}").unwrap();
         // All earlier entries are committed by now.

@@ -215,7 +215,7 @@ async fn loop_until_received(
         let fetch = |hash: Bytes, offset| {
             let path: PathBuf = from.find(&hash, None).unwrap();
             let breaks_off =
-                left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
+                left.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
             async move {
                 breaks_off.map_err(|_| RpcError::new(ErrorKind::Retry, "interrupted"))?;
                 sent.fetch_add(1, Ordering::Relaxed);
