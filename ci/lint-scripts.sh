@@ -6,7 +6,7 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 . ci/programs.sh
 
-python_tools=(ruff==0.17.8 mypy==2.5.0)
+python_tools=(ruff==0.17.9 mypy==2.5.0)
 venv=$cache/linters
 if [ "$(cat "$venv/complete" 2>/dev/null)" != "${python_tools[*]}" ]; then
     python3 -m venv --clear "$venv"

@@ -38,7 +38,7 @@ from_conda() {
 require_go() {
     command -v go >/dev/null || PATH=$PATH:/usr/local/go/bin
     command -v go >/dev/null && return
-    printf '%s: %s, or install Go 1.26 or newer to build it\n' "$0" "$1" >&2
+    printf '%s: %s, or install Go 1.27 or newer to build it\n' "$0" "$1" >&2
     exit 69
 }
 

@@ -20,7 +20,7 @@ jobs:
     timeout-minutes: 180
     container:
       # Debian 12, as root: the checks install its packages, and Ubuntu has Chromium only as a snap.
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       # Tests make network, mount and PID namespaces, and run containerd. They also need an init process
       # that reaps killed members, shared memory for Chromium, and IPv6 on loopback.
       options: --privileged --init --shm-size 2g --sysctl net.ipv6.conf.all.disable_ipv6=0
@@ -40,11 +40,11 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           cache: false
       - uses: actions/setup-node@v5
         with:
-          node-version: "20"
+          node-version: "26"
       - uses: mamba-org/setup-micromamba@v2
         with:
           micromamba-binary-path: /usr/local/bin/micromamba

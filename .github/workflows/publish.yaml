@@ -22,7 +22,7 @@ jobs:
     runs-on: ${{ vars.RUNNER || 'ubuntu-24.04' }}
     timeout-minutes: 360
     # The images contain this system's libraries, and the packages need at least its glibc.
-    container: rust:1.95.0-bookworm
+    container: rust:1.100.1-bookworm
     permissions:
       contents: read
       packages: write

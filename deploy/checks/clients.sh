@@ -12,9 +12,9 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
 # What Python has: the clients of buckets and of model hubs.
-python_tools=(awscli==1.46.3 boto3==1.45.7 huggingface_hub==2.8.0 pyarrow==26.0.1)
+python_tools=(awscli==1.46.3 boto3==1.45.15 huggingface_hub==2.10.0 pyarrow==27.0.0)
 # It is large and no quick row needs it, so it has an environment of its own.
-transformers=(transformers==5.27.1 huggingface_hub==2.8.0)
+transformers=(transformers==5.27.1 huggingface_hub==2.10.0)
 # Nor do quick rows need these: gRPC, Azure's SDKs and emulator, video players, Yarn and Vite.
 sdks=(azure-storage-blob==12.31.1 grpcio==1.86.1)
 node_tools=(@azure/storage-blob@12.32.0 azurite@3.35.0 hls.js@1.7.5 shaka-player@4.16.50

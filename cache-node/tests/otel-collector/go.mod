@@ -1,6 +1,6 @@
 module shoal.dev/tests/otel-collector
 
-go 1.26
+go 1.27
 
 require (
 	github.com/open-telemetry/opentelemetry-collector-contrib/exporter/fileexporter v0.158.0

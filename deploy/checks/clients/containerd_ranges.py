@@ -21,7 +21,7 @@ LAYER = "application/vnd.docker.image.rootfs.diff.tar.gzip"
 def build_client(folder):
     """Parallel ranges need containerd 2.1, which is newer than Debian's daemon."""
     shutil.copy(pathlib.Path(__file__).with_suffix(".go"), folder)
-    (folder / "go.mod").write_text(f"module containerd-ranges\ngo 1.24\nrequire {MODULE}\n")
+    (folder / "go.mod").write_text(f"module containerd-ranges\ngo 1.27\nrequire {MODULE}\n")
     done = subprocess.run(["go", "build", "-mod=mod", "-buildvcs=false"], cwd=folder,
                           env={**os.environ, "CGO_ENABLED": "0"}, capture_output=True, text=True, check=False)
     require(done.returncode == 0, f"go build failed: {done.stderr[-300:]}")

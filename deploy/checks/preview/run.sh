@@ -14,7 +14,7 @@ PROFILE=${PROFILE:-release}
 
 for program in node npm chromium prometheus; do
     command -v "$program" >/dev/null || {
-        printf '%s: %s is missing: install Node.js 20 or newer, npm, chromium and prometheus\n' "$0" "$program" >&2
+        printf '%s: %s is missing: install Node.js 26 or newer, npm, chromium and prometheus\n' "$0" "$program" >&2
         exit 69
     }
 done
@@ -39,7 +39,7 @@ build_tool() (
     tsc
     bundle=(esbuild --bundle --format=esm --outdir=build --log-level=error)
     "${bundle[@]}" src/page.tsx --loader:.woff{,2}=file --define:global=window --loader:.ttf=empty
-    "${bundle[@]}" src/draw.ts --platform=node --target=node20 --packages=external
+    "${bundle[@]}" src/draw.ts --platform=node --target=node26 --packages=external
 )
 
 build_tool
