@@ -49,6 +49,10 @@ jobs:
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
+      # The builds of actions/setup-python need a newer glibc than the container's.
+      - run: |
+          micromamba create --yes --prefix /opt/python --channel conda-forge "python=$(cat .python-version)" pip
+          echo /opt/python/bin >>"$GITHUB_PATH"
       - run: make --keep-going test test-system
       - uses: actions/upload-artifact@v4
         if: ${{ !cancelled() }}
