@@ -178,7 +178,7 @@ fn a_full_node_stores_a_large_object_of_a_peer_only_at_its_second_read() {
 #[test]
 fn a_full_cluster_writes_each_part_of_a_range_once_and_can_prefetch_its_file() {
     // With little memory, the prefetch gets the other node's parts anew. Otherwise it finds them borrowed.
-    for memory in ["1MiB", "192MiB"] {
+    for memory in ["1MiB", "64MiB"] {
         check_parts_in_full_cluster(memory);
     }
 }
