@@ -205,9 +205,9 @@ fn check_parts_in_full_cluster(memory: &str) {
         let reply = cluster.edge(node).request("GET", &path, &[("range", "bytes=0-")]).unwrap();
         assert!(reply.head.status == 206 && reply.body == film);
     }
-    // Each node also has the file's outline.
+    // This also counts the file's two outlines, and the last of the earlier objects if they are late.
     let stored = count_stored() - stored_before;
-    assert!(stored <= PARTS as f64 + 2.0, "{stored} objects for {PARTS} parts");
+    assert!(stored <= PARTS as f64 + 4.0, "{stored} objects for {PARTS} parts");
 
     let prefetch = cluster.control("node-0", &["prefetch", &format!("{}{path}", origin.url())]);
     assert_eq!(prefetch.code, Some(0), "{}", prefetch.errors);
