@@ -78,7 +78,7 @@ impl CertificateAuthority {
             (Some(_), None) => return Err(CaError::NoKey(cert_path)),
             (None, Some(_)) => return Err(CaError::NoCertificate(key_path)),
             (None, None) => {
-                let key = KeyPair::generate().map_err(failed)?;
+                let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(failed)?;
                 let params = authority_params(subject, now_s(), AUTHORITY_VALID_S);
                 let certificate_pem = params.self_signed(&key).map_err(failed)?.pem();
                 files::make_folder(folder)?;
@@ -139,7 +139,7 @@ impl CertificateAuthority {
     fn sign(&self, name: &str) -> Result<(Certificate, KeyPair), CaError> {
         let failed = |source| CaError::Certificate { subject: name.to_owned(), source };
         let params = member_params(name, now_s(), VALID_S).map_err(failed)?;
-        let key = KeyPair::generate().map_err(failed)?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(failed)?;
         Ok((params.signed_by(&key, &self.issuer).map_err(failed)?, key))
     }
 }

@@ -42,7 +42,7 @@ pub struct CertLifetime {
 /// # Errors
 /// When no key or certificate can be created.
 pub fn create_authority(now_s: i64, cluster_id: &str) -> Result<Authority, rcgen::Error> {
-    let key = KeyPair::generate()?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     let cert = authority_params(cluster_id, now_s, AUTHORITY_VALID_S).self_signed(&key)?.pem();
     Ok(Authority { cert, key: key.serialize_pem() })
 }
@@ -60,7 +60,7 @@ pub fn create_signed_authority(
     let valid_s = AUTHORITY_VALID_S.min(by.expires_s - now_s);
     let mut params = authority_params(cluster_id, now_s, valid_s);
     params.use_authority_key_identifier_extension = true;
-    let key = KeyPair::generate()?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     let cert = params.signed_by(&key, &by.issuer)?.pem();
     Ok(Authority { cert, key: key.serialize_pem() })
 }
@@ -81,7 +81,7 @@ pub fn issue(
     let issuer_key = issuer_key.map_err(|_| rcgen::Error::CouldNotParseKeyPair)?;
     let issuer = Issuer::new(authority_params(cluster_id, now_s, AUTHORITY_VALID_S), issuer_key);
     let params = issuing::member_params(name, now_s, terms.valid_s)?;
-    let key = KeyPair::generate()?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     let cert = params.signed_by(&key, &issuer)?.pem() + &authority.cert;
     let renew_at_s = now_s + (terms.valid_s - terms.renew_before_s).max(0);
     Ok(IssuedCert { cert, key: key.serialize_pem(), renew_at_s })

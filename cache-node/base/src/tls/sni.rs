@@ -113,7 +113,7 @@ mod tests {
         let mut params = rcgen::CertificateParams::new([name.to_owned()]).unwrap();
         params.not_before = rcgen::date_time_ymd(from, 1, 1);
         params.not_after = rcgen::date_time_ymd(to, 1, 1);
-        let key = rcgen::KeyPair::generate().unwrap();
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let pems = [params.self_signed(&key).unwrap().pem(), key.serialize_pem()];
         let [cert, key] = pems.map(|pem| SecretFile::from_bytes(Path::new(file), pem.into_bytes()));
         Arc::new(ServedCertificate::parse(cert, key).unwrap())
