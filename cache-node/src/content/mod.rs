@@ -148,7 +148,7 @@ impl DescribedRequest {
         }
         let read = |(name, value): &(String, String)| {
             let parsed: Option<HeaderName> = name.to_ascii_lowercase().parse().ok();
-            parsed.zip(HeaderValue::from_str(value).ok()).ok_or_else(|| {
+            parsed.zip(HeaderValue::from_bytes(value.as_bytes()).ok()).ok_or_else(|| {
                 ControlError::invalid(format!("header {name:?}"), "write a name and a value")
             })
         };

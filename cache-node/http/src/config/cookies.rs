@@ -244,7 +244,7 @@ mod tests {
     }
 
     fn headers(lines: &[&str]) -> HeaderMap {
-        lines.iter().map(|line| (COOKIE, line.parse().unwrap())).collect()
+        lines.iter().map(|line| (COOKIE, line.as_bytes().try_into().unwrap())).collect()
     }
 
     #[test]

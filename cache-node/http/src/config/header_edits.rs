@@ -130,7 +130,7 @@ pub(crate) fn read_edits(config: &HeadersConfig) -> Result<HeaderEdits, InvalidS
     for (text, value) in &config.set {
         // The value itself may be a credential for the origin.
         let invalid = |_| (format!("set.{text} = (not shown)"), WRITE_VALUE);
-        let value = HeaderValue::from_str(value).map_err(invalid)?;
+        let value = HeaderValue::from_bytes(value.as_bytes()).map_err(invalid)?;
         edits.set.push((name(text)?, value));
     }
     edits.remove = config.remove.iter().map(name).collect::<Result<_, _>>()?;
@@ -148,6 +148,7 @@ mod tests {
             remove: vec![],
         };
         assert!(read_edits(&set("X-A", "b c")).is_ok());
+        assert!(read_edits(&set("X-A", "Zürich")).is_ok());
         for (name, value) in [
             ("Content-Length", "1"),
             ("transfer-encoding", "x"),

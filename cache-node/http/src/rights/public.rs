@@ -222,7 +222,8 @@ impl PublicRecord {
     /// The permission that the record stands for.
     pub fn permission(&self) -> Arc<Permission> {
         let parse = |(name, value): &(String, String)| {
-            Some((name.parse::<http::HeaderName>().ok()?, value.parse().ok()?))
+            let value = http::HeaderValue::from_bytes(value.as_bytes()).ok()?;
+            Some((name.parse::<http::HeaderName>().ok()?, value))
         };
         let headers: HeaderMap = self.headers.iter().filter_map(parse).collect();
         let source = match self.place {

@@ -57,7 +57,7 @@ fn redirect_to_https(request: &RequestView<'_>, target: &str) -> Refusal {
         if upstream::routes_by_query(site) {
             location = upstream::keep_route(site, &location);
         }
-        Some(Refusal::Redirect(status, HeaderValue::try_from(location).ok()?))
+        Some(Refusal::Redirect(status, HeaderValue::from_bytes(location.as_bytes()).ok()?))
     });
     redirect.unwrap_or(Refusal::Status(StatusCode::BAD_REQUEST, "use https"))
 }

@@ -32,7 +32,8 @@ pub(crate) fn convert_error(response: &mut Response<ClientBody>, detail: &str) {
     headers.remove(CONTENT_LENGTH);
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     headers.insert("grpc-status", HeaderValue::from(code));
-    if let Ok(message) = HeaderValue::from_str(&format!("shoal: {detail} (HTTP {status})")) {
+    let message = format!("shoal: {detail} (HTTP {status})");
+    if let Ok(message) = HeaderValue::from_bytes(message.as_bytes()) {
         headers.insert("grpc-message", message);
     }
 }

@@ -487,7 +487,7 @@ fn set_content_length(headers: &mut HeaderMap, status: StatusCode, length: Optio
 }
 
 fn insert(headers: &mut HeaderMap, name: HeaderName, value: &str) {
-    if let Ok(value) = HeaderValue::from_str(value) {
+    if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
         headers.insert(name, value);
     }
 }

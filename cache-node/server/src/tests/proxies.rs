@@ -194,7 +194,9 @@ async fn combined_log_has_the_trusted_address_and_a_redacted_referer() {
 async fn redirect_to_https_keeps_the_clients_own_url() {
     let mirror = "registries = [\"lab.test=http://127.0.0.1:1\"]";
     let same_host = "more_origins = [\"https://a.test\"]";
-    for (keys, target) in [(mirror, "/v2/lab.test/a/manifests/1"), (same_host, "/x?ns=1")] {
+    for (keys, target) in
+        [(mirror, "/v2/lab.test/a/manifests/1"), (same_host, "/x?ns=1"), ("", "/Zürich")]
+    {
         let rig = start_rig(&format!("https.redirect = true\n{keys}")).await;
         let location = format!("https://a.test{target}");
         assert_eq!(rig.get(target, "").await.header("location"), Some(&*location));

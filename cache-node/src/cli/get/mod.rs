@@ -208,7 +208,8 @@ fn parse_headers(lines: &[String]) -> Result<HeaderMap, CliError> {
         let wrong = || CliError::usage(format!("-H is {line:?}; expected \"NAME: VALUE\""));
         let (name, value) = line.split_once(':').ok_or_else(wrong)?;
         let name: HeaderName = name.trim().parse().map_err(|_| wrong())?;
-        headers.append(name, HeaderValue::from_str(value.trim()).map_err(|_| wrong())?);
+        headers
+            .append(name, HeaderValue::from_bytes(value.trim().as_bytes()).map_err(|_| wrong())?);
     }
     Ok(headers)
 }

@@ -89,7 +89,8 @@ fn basic_value(user: &str, password: &str) -> Result<HeaderValue, String> {
 }
 
 fn secret_value(text: &str) -> Result<HeaderValue, String> {
-    let mut value = HeaderValue::from_str(text).map_err(|_| "the login is not text".to_owned())?;
+    let mut value =
+        HeaderValue::from_bytes(text.as_bytes()).map_err(|_| "the login is not text".to_owned())?;
     value.set_sensitive(true);
     Ok(value)
 }

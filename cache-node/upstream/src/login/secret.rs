@@ -290,7 +290,7 @@ fn read_recipients(path: &Path) -> Result<Recipients, String> {
 fn parse_login(file: &SecretFile, scheme: Scheme) -> Result<Login, String> {
     let word = || file.single_word().map_err(|error| error.reason());
     let value = |text: String| {
-        let value = HeaderValue::from_str(&text);
+        let value = HeaderValue::from_bytes(text.as_bytes());
         let mut value = value.map_err(|_| "it is not text".to_owned())?;
         value.set_sensitive(true);
         Ok::<_, String>(value)
