@@ -34,7 +34,7 @@ pub(crate) fn read_headers(flags: &[String]) -> Result<HeaderMap, UsageError> {
 
 fn parse_header(line: &str) -> Result<(HeaderName, HeaderValue), String> {
     let parsed = line.split_once(':').and_then(|(name, value)| {
-        name.parse::<HeaderName>().ok().zip(value.trim().parse::<HeaderValue>().ok())
+        name.parse::<HeaderName>().ok().zip(HeaderValue::from_bytes(value.trim().as_bytes()).ok())
     });
     let (name, mut value) = parsed.ok_or("it is invalid; write 'NAME: VALUE' or @FILE")?;
     if name == http::header::HOST {
