@@ -192,6 +192,8 @@ fn check_parts_in_full_cluster(memory: &str) {
     let cluster = setup.flags(&["--store-budget", "64MiB", "--store-memory", memory]).start();
     count_misses(&cluster, &origin, &[0, 1], (160, 1 << 20));
     let count_stored = || {
+        // The gauge may not show the latest leases yet.
+        std::thread::sleep(Duration::from_secs(1));
         until("all fills have ended", Duration::from_secs(30), || {
             (cluster.metric("super-0", "shoal_index_leases") == 0.0).then_some(())
         });
@@ -201,13 +203,13 @@ fn check_parts_in_full_cluster(memory: &str) {
     let film = origin.body(&path);
     let sent_before = origin.bytes_for(&path);
     let stored_before = count_stored();
-    for node in [0, 1] {
+    let [_, stored] = [0, 1].map(|node| {
         let reply = cluster.edge(node).request("GET", &path, &[("range", "bytes=0-")]).unwrap();
         assert!(reply.head.status == 206 && reply.body == film);
-    }
-    // This also counts the file's two outlines, and the last of the earlier objects if they are late.
-    let stored = count_stored() - stored_before;
-    assert!(stored <= PARTS as f64 + 4.0, "{stored} objects for {PARTS} parts");
+        count_stored() - stored_before
+    });
+    // Each node also has the file's outline.
+    assert!(stored <= PARTS as f64 + 2.0, "{stored} objects for {PARTS} parts");
 
     let prefetch = cluster.control("node-0", &["prefetch", &format!("{}{path}", origin.url())]);
     assert_eq!(prefetch.code, Some(0), "{}", prefetch.errors);
