@@ -23,6 +23,8 @@ use crate::members::{SharedFakeTier, locked, serve};
 
 /// A pod with this label starts only once the scheduler has placed it.
 pub(crate) const MUST_BE_SCHEDULED: &str = "must-be-scheduled";
+/// A deleted pod keeps running while it has this label.
+pub(crate) const SLOW_TO_STOP: &str = "slow-to-stop";
 
 /// A fake kubelet that runs the pods of a namespace.
 pub(crate) struct FakeKubelet {
@@ -79,6 +81,9 @@ impl FakeKubelet {
 
     /// A pod on a Kubernetes node stays until its kubelet confirms that it has stopped.
     async fn finish_deletion(&self, pod: &Pod) {
+        if pod.labels().contains_key(SLOW_TO_STOP) {
+            return;
+        }
         let this = Preconditions { uid: pod.uid(), resource_version: None };
         let now = DeleteParams::default().grace_period(0).preconditions(this);
         let _ = self.api.delete(&pod.name_any(), &now).await;

@@ -1,11 +1,14 @@
-//! Purges after the rollouts of a site's Deployment, which Kubernetes' own controllers carry out. A
-//! finalizer keeps an old pod in the state of one that is still stopping.
+//! Purges after the rollouts of a site's Deployment, which Kubernetes' own controllers carry out.
+//!
+//! The pods run on a Kubernetes node. A deleted pod without one gets no grace period, and the garbage
+//! collector marks it as failed.
 
 use k8s_openapi::api::apps::v1::Deployment;
 use serde_json::json;
 use shoal_operator::crd::CacheSite;
 
 use crate::fixture::OperatorFixture;
+use crate::kubelet::SLOW_TO_STOP;
 use crate::members::locked;
 use crate::operator::Operator;
 use crate::plane::{ControlPlane, eventually, now};
@@ -14,6 +17,7 @@ use crate::web_sites::wait_for_reason;
 async fn create_deployment(fixture: &OperatorFixture, name: &str) {
     let labels = json!({ "app": name });
     let pod = json!({
+        "nodeName": format!("{}-a", fixture.space),
         "terminationGracePeriodSeconds": 600, "containers": [{ "name": "web", "image": "web:1" }],
     });
     let spec = json!({
@@ -44,25 +48,20 @@ pub(crate) async fn sites_are_purged_after_rollouts(
     let kubectl = |line: &str| fixture.kubectl(plane, line).unwrap();
     fixture.patch_site("shop", json!({ "deployment": "blue" })).await;
     wait_for_reason(fixture, "shop", "Deployed", "DeploymentMissing").await;
+    fixture.add_machine("a", 10).await;
     create_deployment(fixture, "blue").await;
     let first = wait_for_purge(fixture, "blue revision 1").await;
     let sent = locked(&fixture.tier).purged[first - 1].clone();
     assert_eq!(sent, json!({ "purges": [{ "site": "shop", "deployment": true }] }));
 
     let old = kubectl("get pods -l app=blue -o name");
-    let set_finalizers = |list: &str| {
-        kubectl(&format!(
-            r#"patch {} --type=merge -p {{"metadata":{{"finalizers":{list}}}}}"#,
-            old.trim()
-        ))
-    };
-    set_finalizers(r#"["example.com/stopping"]"#);
+    kubectl(&format!("label {} {SLOW_TO_STOP}=yes", old.trim()));
     kubectl("set image deployment/blue web=web:2");
     kubectl("rollout status deployment/blue");
     wait_for_reason(fixture, "shop", "Deployed", "OldPodsStopping").await;
     assert_eq!(locked(&fixture.tier).purged.len(), first, "an old pod may still answer");
     locked(&fixture.tier).purges_fail = true;
-    set_finalizers("null");
+    kubectl(&format!("label {} {SLOW_TO_STOP}-", old.trim()));
     wait_for_reason(fixture, "shop", "Deployed", "Retrying").await;
     locked(&fixture.tier).purges_fail = false;
     assert_eq!(wait_for_purge(fixture, "blue revision 2").await, first + 1);
