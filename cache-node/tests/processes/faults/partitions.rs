@@ -117,6 +117,12 @@ fn both_sides_of_a_partition_report_running_members_as_disconnected() {
             (status.contains(&finding) && !is_wrong).then_some(())
         });
     }
+    // A node can notice the partition before the leader does.
+    until("the leader takes node-0 for down", SETTLE_DEADLINE, || {
+        let status = cluster.status(&leader)?;
+        let node = status["members"].as_array()?.iter().find(|it| it["name"] == "node-0")?;
+        (node["state"] == "down").then_some(())
+    });
     // The super-node does not reach that node, but the command does.
     let refused = cluster.control(&leader, &["node", "lost", "node-0"]);
     assert!(refused.code == Some(1) && refused.errors.contains("still runs"), "{}", refused.errors);
