@@ -2,7 +2,7 @@
 # Builds and runs the tests of one level: tests.sh core|system. `core` is `make test`: the cache's unit
 # tests and its main job, in the profile of `make run`. `system` is `make test-system`: everything else.
 # Goes on after a failure, so that one run shows them all, and fails in the end. The summary has the
-# time of each step, every check that was skipped, and the messages of failed tests.
+# time of each step, every check that was skipped, and the reason of each failure.
 #
 # Tests with real processes mostly wait, so test programs run side by side, each on its own ports. They
 # judge how long things take, so what only computes runs at the lowest priority.
@@ -27,7 +27,7 @@ simulation=supernode::sim:: long=_at_length
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-touch "$work/panics" "$work/results"
+touch "$work/failures" "$work/results"
 
 # step NAME COMMAND...: prints the command's output in one piece, and notes its time and its failure.
 step() {
@@ -38,7 +38,10 @@ step() {
     (time "$@" >"$log" 2>&1 </dev/null) 2>"$log.time" || result=FAILED
     grep -a '^SKIPPED ' "$log" >>"$work/skipped" || true
     grep -a '^test result: ' "$log" >>"$work/results" || true
-    [ "$result" = ok ] || grep -a -m 10 -A 4 'panicked at' "$log" >>"$work/panics" || true
+    if [ "$result" != ok ]; then
+        printf '\n== Why %s failed\n' "$name"
+        grep -a -m 10 -A 4 'panicked at' "$log" || tail -n 20 "$log"
+    fi >>"$work/failures"
     # Process tests that wait for their turn are reported as slow.
     sed -i '/^test .* has been running for over 60 seconds$/d' "$log"
     printf '%-7s %s: %s\n' "$result" "$name" "$(<"$log.time")" | tee -a "$work/steps" | sed 's/^/\n== /' | cat - "$log"
@@ -175,7 +178,7 @@ else
     step "Helm guides" deploy/checks/guides.sh
 fi
 
-printf '\n' && cat "$work/steps" "$work/skipped" "$work/panics"
+printf '\n' && cat "$work/steps" "$work/skipped" "$work/failures"
 awk '{ passed += $4; failed += $6 } END { printf "%d passed, %d failed\n", passed, failed }' "$work/results"
 [ "$level" = system ] || cat <<'END'
 
