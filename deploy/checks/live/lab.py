@@ -3,6 +3,7 @@ with another configuration, a link that cuts and damages, and a Prometheus that 
 
 No process is signalled that was not started here or named by `shoal up --json`."""
 
+import collections
 import http.client
 import json
 import os
@@ -48,10 +49,18 @@ def eventually(what, found, seconds=START_S_MAX, every=0.2):
         time.sleep(every)
 
 
+# The sockets that reserve the most recent ports. Older ones are closed.
+PORT_LOCKS = collections.deque(maxlen=256)
+
+
 def free_port():
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return probe.getsockname()[1]
+    """Reserves a port by a socket that never listens. The kernel then gives it to no other program that
+    asks for any port, but a server with SO_REUSEADDR can bind it, also after a restart."""
+    lock = socket.socket()
+    lock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    lock.bind(("127.0.0.1", 0))
+    PORT_LOCKS.append(lock)
+    return lock.getsockname()[1]
 
 
 # UDP sockets that reserve the base ports with their numbers against other runs.
