@@ -7,7 +7,7 @@ use shoal_base::metrics::StaleReason;
 use shoal_http::site::Site;
 use shoal_message::OriginResponse;
 use shoal_proto::ObjectId;
-use shoal_store::Hit;
+use shoal_store::{FileRead, Hit};
 
 use crate::by_key::read_key;
 use crate::compressed::serve::select_coding;
@@ -41,10 +41,16 @@ impl Objects {
     }
 
     /// The response to a request if it is fresh, and whole in memory or a small file in the page
-    /// cache. Never waits. For `None`, call [`Objects::get`].
+    /// cache. Never waits. For `None`, call [`Objects::get`]. If `read` is then set, a small object on
+    /// disk may be the response: the caller can instead finish that read, and ask again.
     #[inline]
-    pub fn hit(&self, query: &HitQuery<'_>) -> Option<Hit> {
-        find_hit(&self.engine, query)
+    pub fn hit(&self, query: &HitQuery<'_>, read: &mut Option<FileRead>) -> Option<Hit> {
+        find_hit(&self.engine, query, read)
+    }
+
+    /// Waits for the disk on behalf of [`Objects::hit`]; `None` if the read has failed.
+    pub async fn finish_read(&self, read: FileRead) -> Option<FileRead> {
+        self.engine.store.finish_read(read).await
     }
 
     /// The hit that a request with these headers gets for `original`: its compressed copy, or the

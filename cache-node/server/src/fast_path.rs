@@ -20,6 +20,7 @@ use futures::future::{BoxFuture, FutureExt};
 use http::header::{CONNECTION, CONTENT_LENGTH, EXPECT, HOST, TRANSFER_ENCODING, UPGRADE};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use shoal_base::clock;
+use shoal_base::heap::on_heap;
 use shoal_base::idle_timer::IdleTimer;
 use shoal_base::socket::Socket;
 use shoal_base::trace::{self, REQUEST_ID, Span};
@@ -27,6 +28,7 @@ use shoal_http::byte_set::ByteSet;
 use shoal_http::config::forwarded::ClientEndpoint;
 use shoal_http::message::chain;
 use shoal_http::uri::address::is_host;
+use shoal_store::FileRead;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::Semaphore;
 use tokio::time::Sleep;
@@ -127,14 +129,7 @@ impl PlainClient {
         let mut stopped = pin!(stop.cancelled());
         loop {
             while !self.read.is_empty() {
-                let mut turn = None;
-                let is_paced = edge.gate.note_arrival().contains(WorkKind::Hit);
-                let mut response = self.prepare_response(edge, is_paced.then_some(&mut turn));
-                if let Some(turn) = turn {
-                    turn.await;
-                    response = self.prepare_response(edge, None);
-                }
-                let Some(mut response) = response else {
+                let Some(mut response) = self.wait_for_response(edge).await else {
                     return Some(ParkedConnection {
                         socket: self.socket,
                         queue: self.queue,
@@ -165,14 +160,36 @@ impl PlainClient {
         }
     }
 
-    /// Builds the response to the next request; `None` if the request needs hyper. Given a place
-    /// for a `turn`, it puts a hit's wait there instead.
+    /// Builds the response to the next request, after its turn and a read from disk if it needs them;
+    /// `None` if the request needs hyper.
+    async fn wait_for_response(&mut self, edge: &Edge) -> Option<PlainResponse> {
+        let start = clock::monotonic();
+        let paced = edge.gate.note_arrival();
+        let mut read = None;
+        if paced.contains(WorkKind::Hit) {
+            let mut turn = None;
+            self.prepare_response(edge, start, &mut read, Some(&mut turn));
+            turn?.await;
+        }
+        let response = self.prepare_response(edge, start, &mut read, None);
+        // The general path may have to refuse a request that waits for the disk.
+        let Some(read) = read.filter(|_| response.is_none() && !paced.contains(WorkKind::Stored))
+        else {
+            return response;
+        };
+        let read = on_heap(|| hit::finish_read(edge, read)).await?;
+        self.prepare_response(edge, start, &mut Some(read), None)
+    }
+
+    /// Builds the response to a request that arrived at `start`, if that needs no waiting. Given a place
+    /// for a `turn`, it puts a hit's wait there instead. `read` is as for [`hit::reply`].
     fn prepare_response(
         &mut self,
         edge: &Edge,
+        start: Instant,
+        read: &mut Option<FileRead>,
         turn: Option<&mut Option<BoxFuture<'static, TurnOutcome>>>,
     ) -> Option<PlainResponse> {
-        let start = clock::monotonic();
         if edge.leaving.load(Ordering::Relaxed) || self.client.is_retired(start) {
             return None;
         }
@@ -208,7 +225,8 @@ impl PlainClient {
             *turn = hit::is_ready(edge, &settled).then(join);
             return None;
         }
-        let (head, mut body) = hit::serialized_response(edge, &settled, self.queue.paced_bytes())?;
+        let paced_bytes = self.queue.paced_bytes();
+        let (head, mut body) = hit::serialized_response(edge, &settled, paced_bytes, read)?;
         // This comes last, so that a request that goes to hyper is not charged twice.
         if !edge.limiter.try_request(&settled) {
             return None;

@@ -27,8 +27,9 @@
 //! | module | purpose |
 //! |---|---|
 //! | `accept` | accepts, serves and drains connections |
-//! | `fast_path` | answers plain `GET` requests from memory, without hyper |
+//! | `fast_path` | answers plain `GET` requests for small stored objects, without hyper |
 //! | `pipeline` | the steps of a request |
+//! | `finisher` | the last of them: counts and logs the response |
 //! | `handlers` | requests that need special handling: hits, purges, health checks, tunnels |
 //! | `response` | composes, filters, sends and logs responses |
 //! | `request` | a client's request, its route and its trace |
@@ -43,6 +44,7 @@
 
 mod accept;
 mod fast_path;
+mod finisher;
 mod handlers;
 pub mod history;
 mod overload;

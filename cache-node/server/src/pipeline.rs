@@ -3,55 +3,41 @@
 //!
 //! Invariant: no step changes the request. [`SettledRequest`] gives it its final form.
 
-use std::convert::Infallible;
-use std::future::{Ready, ready};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::time::Instant;
 
 use futures::future::{BoxFuture, Either};
-use http::header::{
-    CACHE_CONTROL, CONNECTION, LOCATION, RANGE, SET_COOKIE, TRANSFER_ENCODING, UPGRADE,
-};
-use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
+use http::header::{CACHE_CONTROL, LOCATION, RANGE, SET_COOKIE, UPGRADE};
+use http::{Method, Request, StatusCode};
 use http_body::Body;
 use hyper::upgrade::OnUpgrade;
 use shoal_base::clock;
 use shoal_base::metrics::{OverloadCause, ResponseSource};
 use shoal_base::trace::{self, Trace};
 use shoal_http::caching::{downstream, serve, web_files};
-use shoal_http::message::hop::{self, HeaderLookup};
-use shoal_http::message::{chain, feed};
+use shoal_http::message::{feed, hop};
 use shoal_http::rewrite::campaigns;
 use shoal_http::upstream::{denials, ollama};
 use shoal_objects::{Fetched, Want};
+use shoal_store::FileRead;
 use shoal_upstream::append_member;
 
 use super::Edge;
+use super::finisher::{ResponseFinisher, ResponseFuture, ServiceResult};
 use super::handlers::{
     aborted_downloads, earlier_releases, health, hit, pass, purge, recorded, regions,
     stalled_bodies, tunnel, uncached,
 };
 use super::request::admission::{self, Refusal};
 use super::request::client_request::ClientRequest;
-use super::request::request_head::RequestHead;
-use super::request::request_trace::RequestTrace;
 use super::request::settled::{
     ArrivedRequest, CacheRequest, RequestView, SettledRequest, SignedForm,
 };
 use super::request::{request_memory, route};
-use super::response::access_log::PendingAccessEntry;
-use super::response::body::ClientBody;
 use super::response::respond::{self, Reply};
-use super::response::{causes, filters, grpc};
+use super::response::{causes, filters};
 use super::transport::connection::{ClientConnection, InFlightRequest};
-use super::transport::http2;
 use super::transport::upload::ClientUpload;
 use crate::overload::{PacedWork, TurnOutcome, WorkKind};
-
-type ServiceResult = Result<Response<ClientBody>, Infallible>;
-/// A ready or pending response. Ready responses are stored inline, without allocation.
-pub(crate) type ResponseFuture = Either<Ready<ServiceResult>, BoxFuture<'static, ServiceResult>>;
 
 /// Handles a request and never fails. Memory hits complete immediately.
 pub(crate) fn handle(
@@ -131,25 +117,64 @@ fn route_and_answer(
         finisher.request_trace.ensure_span(edge, &request, connection.secure);
         return finisher.finish_now(edge, &request, refusal);
     }
-    let cached = match hit::reply(edge, &settled, connection.paced_bytes()) {
+    let mut read = None;
+    let cached = match hit::reply(edge, &settled, connection.paced_bytes(), &mut read) {
         Ok(reply) => return finisher.finish_now(edge, &request, reply),
         Err(cached) => cached.map(CacheRequest::into_owned),
     };
     let client_request = ClientRequest::new(settled, &request, connection);
     drop(signed);
-    let trace = finisher.request_trace.ensure_span(edge, &request, connection.secure);
     let edge = Arc::clone(edge);
     if is_purge {
+        let trace = finisher.request_trace.ensure_span(&edge, &request, connection.secure);
         let reply = start_purge(&edge, request, client_request, trace);
         return Either::Right(Box::pin(async move { finisher.finish(&edge, reply.await) }));
     }
-    Either::Right(Box::pin(async move {
-        let reply = match wait_for_turn(&edge, &client_request, cached.as_ref(), paced).await {
-            Ok(()) => trace.carry(answer(&edge, request, &client_request, cached)).await,
+    let lookup = BegunLookup { cached, read, paced };
+    Either::Right(answer_in_turn(edge, request, client_request, lookup, finisher))
+}
+
+/// What a request has found out before its first wait.
+struct BegunLookup {
+    cached: Option<CacheRequest<'static>>,
+    read: Option<FileRead>,
+    paced: PacedWork,
+}
+
+/// Waits for the request's turn, and answers it from disk or on the general path.
+fn answer_in_turn(
+    edge: Arc<Edge>,
+    incoming: Request<ClientUpload>,
+    request: ClientRequest,
+    BegunLookup { cached, read, paced }: BegunLookup,
+    mut finisher: ResponseFinisher,
+) -> BoxFuture<'static, ServiceResult> {
+    let secure = request.connection.secure;
+    if trace::is_exported() {
+        // The span includes the waits for a turn and for the disk.
+        finisher.request_trace.ensure_span(&edge, &incoming, secure);
+    }
+    Box::pin(async move {
+        let turn = wait_for_turn(&edge, &request, cached.as_ref(), paced).await;
+        if turn.is_ok()
+            && let Some(read) = read
+            && let Some(reply) = answer_from_disk(&edge, &request, read).await
+        {
+            return finisher.finish(&edge, reply);
+        }
+        let trace = finisher.request_trace.ensure_span(&edge, &incoming, secure);
+        let reply = match turn {
+            Ok(()) => trace.carry(answer(&edge, incoming, &request, cached)).await,
             Err(refusal) => *refusal,
         };
         finisher.finish(&edge, reply)
-    }))
+    })
+}
+
+/// Takes the fast path once the disk has been read; `None` if the general one must answer.
+async fn answer_from_disk(edge: &Edge, request: &ClientRequest, read: FileRead) -> Option<Reply> {
+    let read = hit::finish_read(edge, read).await?;
+    hit::reply(edge, request, request.connection.paced_bytes(), &mut Some(read)).ok()
 }
 
 /// Waits if the request's kind of work is `paced`. The error is the response that refuses it.
@@ -207,123 +232,6 @@ fn admit_request(edge: &Edge, request: &RequestView<'_>, signed: &SignedForm<'_>
     let mut reply = reply.filtered(Arc::clone(&request.site), request.front());
     reply.response.headers_mut().extend(location.map(|location| (LOCATION, location)));
     Some(reply)
-}
-
-/// Per-request state needed to finish the response.
-struct ResponseFinisher {
-    start: Instant,
-    is_head: bool,
-    is_grpc: bool,
-    /// The request has passed through a Shoal cluster.
-    is_from_child: bool,
-    version: Version,
-    /// Whether to close the connection after this request. RFC 9112 section 6.1: a `Content-Length`
-    /// next to `Transfer-Encoding`, which hyper removes, may be an attempt at request smuggling.
-    closes: bool,
-    request_trace: RequestTrace,
-    log: Option<Box<PendingAccessEntry>>,
-    in_flight: InFlightRequest,
-}
-
-impl ResponseFinisher {
-    fn new(
-        edge: &Edge,
-        request: &Request<ClientUpload>,
-        connection: &Arc<ClientConnection>,
-    ) -> Self {
-        let start = clock::monotonic();
-        let version = request.version();
-        if version < Version::HTTP_2 {
-            connection.next_body.set(request.body().size_hint().exact());
-        }
-        let is_retired = connection.client.is_retired(start);
-        if is_retired && connection.is_http2 {
-            connection.close_requested.notify_one();
-        }
-        let log = edge.access.as_ref().and_then(|_| {
-            let head = RequestHead::new(request, &edge.mark);
-            PendingAccessEntry::begin(edge, start, &head, connection.client.address)
-        });
-        Self {
-            start,
-            is_head: *request.method() == Method::HEAD,
-            is_grpc: version == Version::HTTP_2
-                && *request.method() == Method::POST
-                && request.headers().is_grpc(),
-            is_from_child: chain::is_from_child(request.headers()),
-            version,
-            closes: (is_retired && !connection.is_http2)
-                || request.headers().contains_key(TRANSFER_ENCODING),
-            request_trace: RequestTrace::new(edge, trace::client_request_id(request.headers())),
-            log,
-            in_flight: connection.begin_request(),
-        }
-    }
-
-    /// Finishes a response that needed no waiting.
-    fn finish_now(
-        mut self,
-        edge: &Edge,
-        request: &Request<ClientUpload>,
-        reply: Reply,
-    ) -> ResponseFuture {
-        if trace::is_exported() {
-            let secure = self.in_flight.connection.secure;
-            self.request_trace.sample_span(&RequestHead::new(request, &edge.mark), secure);
-        }
-        Either::Left(ready(self.finish(edge, reply)))
-    }
-
-    /// Counts, logs and sends a response.
-    fn finish(mut self, edge: &Edge, reply: Reply) -> ServiceResult {
-        let Reply { mut response, tier, failed, stale, site, detail, cause } = reply;
-        let status = response.status();
-        let took = clock::since(self.start);
-        let label = site.as_ref().map(|site| site.label());
-        let source =
-            site.as_ref().map_or(tier, |it| causes::count_cause(edge, it, status, tier, cause));
-        let sent = edge.metrics.record_response(label, source, status.as_u16(), took);
-        if failed {
-            edge.metrics.errors.inc();
-        }
-        if let Some((label, reason)) = label.zip(stale) {
-            edge.metrics.count_stale(label, reason);
-        }
-        self.request_trace.record_response(&mut response, tier);
-        if let Some(id) = edge.chain_id {
-            id.name_in_response(self.is_from_child, response.headers_mut());
-        }
-        if self.version == Version::HTTP_2 {
-            http2::exclude_from_header_table(response.headers_mut());
-        }
-        let is_leaving = self.version < Version::HTTP_2 && edge.leaving.load(Ordering::Relaxed);
-        if response.status() != StatusCode::SWITCHING_PROTOCOLS && (self.closes || is_leaving) {
-            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
-        }
-        if let Some(detail) = detail
-            && self.is_grpc
-        {
-            grpc::convert_error(&mut response, detail);
-        }
-        if self.is_head {
-            *response.body_mut() = ClientBody::empty();
-        }
-        let is_complete = response.body().is_end_stream();
-        self.in_flight.set_blocked(!is_complete);
-        if let Some(log) = &mut self.log {
-            let cache_status = response.headers().get(respond::CACHE_STATUS).cloned();
-            let id = self.request_trace.id;
-            log.record_response(status, tier, cache_status, id, took);
-            log.entry.whole = is_complete;
-        }
-        let body = response.body_mut();
-        body.sent = Some(sent);
-        body.resets = self.version == Version::HTTP_10 && body.size_hint().exact().is_none();
-        body.log = self.log;
-        body.in_flight = Some(self.in_flight);
-        body.span = self.request_trace.span;
-        Ok(response)
-    }
 }
 
 /// Answers a request that has to wait. Only the body and the upgrade of `incoming` reach the origin.

@@ -230,21 +230,13 @@ impl BodyFile {
 
     /// Reads exactly `length` bytes from `offset`.
     pub(super) fn read_at(&self, length: usize, offset: u64) -> Result<Bytes, Fault> {
-        // Not zeroed first, which would take a tenth of the time.
         let mut buffer = ChunkBuffer::with_capacity(length);
         let read = Bodies::options().open(self.bodies.path(self.id)).and_then(|file| {
             #[cfg(test)]
             self.bodies.faults.inject(self.id, super::tests::FileOperation::Read)?;
-            while buffer.len() < length {
-                let at = offset + buffer.len() as u64;
-                if retry_on_intr(|| pread(&file, spare_capacity::<u8>(&mut buffer), at))? == 0 {
-                    return Err(io::ErrorKind::UnexpectedEof.into());
-                }
-            }
-            Ok(())
+            read_exactly(&file, &mut buffer, length, offset)
         });
         read.map_err(|error| StoreError::read_fault(&self.bodies.path(self.id), error))?;
-        buffer.truncate(length);
         Ok(self.bodies.buffers.count(buffer))
     }
 
@@ -264,6 +256,24 @@ impl BodyFile {
         let changed = self.bodies.open_or_create(self.id).and_then(|file| work(&file));
         changed.map_err(|error| StoreError::body(&self.bodies.path(self.id), action, error))
     }
+}
+
+/// Fills an empty buffer that has room for `length` bytes. It is not zeroed first, which would take a tenth
+/// of the time.
+pub(super) fn read_exactly(
+    file: &File,
+    buffer: &mut Vec<u8>,
+    length: usize,
+    offset: u64,
+) -> io::Result<()> {
+    while buffer.len() < length {
+        let at = offset + buffer.len() as u64;
+        if retry_on_intr(|| pread(file, spare_capacity::<u8>(buffer), at))? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+    }
+    buffer.truncate(length);
+    Ok(())
 }
 
 #[cfg(test)]

@@ -232,7 +232,7 @@ impl Body {
     ) -> Result<Bytes, Fault> {
         let missing = || Fault::Damaged("its small body is missing".to_owned());
         let chunk = if let Some(slot) = self.slot() {
-            self.disk.pack.read(slot, length as usize)?.into()
+            self.disk.bodies.buffers.count(self.disk.pack.read(slot, length as usize)?)
         } else if offset == 0 && !has_own_file(length.into()) {
             self.disk.catalog.body(self.id())?.ok_or_else(missing)?
         } else {

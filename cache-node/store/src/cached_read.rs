@@ -16,56 +16,20 @@ use rocksdb::{ReadOptions, ReadTier};
 use shoal_base::metrics::ResponseSource;
 use shoal_kernel::read_cached;
 use shoal_proto::limits::CHUNK_BYTES_MIN;
-use shoal_proto::{Manifest, ObjectHead, ObjectKey};
+use shoal_proto::{Manifest, ObjectKey};
 
+use super::FileId;
 use super::catalog::{Catalog, decode_manifest};
 use super::catalog_row::{Slot, has_own_file};
 use super::database::MANIFESTS;
 use super::memory::CachedManifest;
-use super::object::{Hit, StoredObject};
+use super::object::StoredObject;
 use super::page_cache::read_cached_file;
 use super::shared::StoreState;
 use super::table::EntryVersion;
-use super::{FileId, Store};
 
 /// Longest body that is read on the caller's thread, in bytes; this takes about 0.1 ms.
-const CACHED_READ_BYTES_MAX: u64 = CHUNK_BYTES_MIN as u64;
-
-impl Store {
-    /// Like [`Store::hit`], for a body that may have to be read from a small file or the pack in the page
-    /// cache. It is read only if `wanted` accepts the head.
-    pub fn hit_from_file(
-        &self,
-        key: &ObjectKey,
-        wanted: impl FnOnce(&ObjectHead) -> bool,
-    ) -> Option<Hit> {
-        let shared = &self.shared;
-        let (version, slot) = shared
-            .table
-            .lock_key(key)
-            .entry()
-            .filter(|it| it.absent.is_none() && shared.allows_cached_read(it.length, it.slot))
-            .map(|entry| (entry.version(), entry.slot))?;
-        let described = shared.find_cached_manifest(key, version)?;
-        let manifest = &described.manifest;
-        if !wanted(manifest.head()) {
-            return None;
-        }
-        let (body, source) = match shared.disk.memory.chunk(version.file, 0) {
-            Some(body) => (body, ResponseSource::Memory),
-            None => (shared.read_small_body(version.file, slot, manifest)?, ResponseSource::Disk),
-        };
-        // The body was not opened. If it is still listed, its space was not reused during the read.
-        let locked = shared.table.lock_key(key);
-        locked.entry().filter(|entry| entry.file == version.file)?;
-        locked.add_uses(1);
-        if source == ResponseSource::Disk {
-            // Under the key's lock, so that a removal finds the chunk in memory.
-            shared.disk.memory.offer_chunk(version.file, 0, &body);
-        }
-        Some(Hit { described, body, source })
-    }
-}
+pub(super) const CACHED_READ_BYTES_MAX: u64 = CHUNK_BYTES_MIN as u64;
 
 impl StoredObject {
     /// Returns a chunk from the memory cache, or a small body from the page cache.
@@ -75,29 +39,33 @@ impl StoredObject {
         if let Some(chunk) = memory.chunk(file, index) {
             return Some((chunk, ResponseSource::Memory));
         }
-        if !self.shared.allows_cached_read(self.manifest().length(), slot) {
-            return None;
-        }
-        let chunk = self.shared.read_small_body(file, slot, self.manifest())?;
+        let body = self.shared.read_unverified_body(file, slot, self.manifest().length())?;
+        let chunk = self.shared.verify_small_body(body, self.manifest())?;
         memory.offer_chunk(file, index, &chunk);
         Some((chunk, ResponseSource::Disk))
     }
 }
 
 impl StoreState {
-    /// Reads a body of one chunk from the page cache, and verifies it.
-    fn read_small_body(
+    /// Reads a body of one chunk from the page cache.
+    pub(super) fn read_unverified_body(
         &self,
         file: FileId,
         slot: Option<Slot>,
-        manifest: &Manifest,
-    ) -> Option<Bytes> {
+        length: u64,
+    ) -> Option<Vec<u8>> {
+        if !self.allows_cached_read(length, slot) {
+            return None;
+        }
+        match slot.and_then(|slot| self.disk.pack.locate(slot)) {
+            Some((pack, offset)) => read_cached(pack, offset, length as usize),
+            None => read_cached_file(&self.disk.bodies.path(file), 0, length as usize),
+        }
+    }
+
+    /// Returns a body of one chunk if it matches its manifest.
+    pub(super) fn verify_small_body(&self, body: Vec<u8>, manifest: &Manifest) -> Option<Bytes> {
         let disk = &self.disk;
-        let length = manifest.length() as usize;
-        let body = match slot.and_then(|slot| disk.pack.locate(slot)) {
-            Some((pack, offset)) => read_cached(pack, offset, length),
-            None => read_cached_file(&disk.bodies.path(file), 0, length),
-        }?;
         disk.checksums.verify(&body, manifest.hash(0)?).then(|| disk.bodies.buffers.count(body))
     }
 
@@ -128,7 +96,7 @@ impl StoreState {
 
 impl Catalog {
     /// Reads a manifest from RocksDB's write buffers or block cache.
-    fn read_cached_manifest(&self, key: &ObjectKey) -> Option<Manifest> {
+    pub(super) fn read_cached_manifest(&self, key: &ObjectKey) -> Option<Manifest> {
         // The lock is held for a long time while the database is reopened.
         let guard = self.db.try_read().ok()?;
         let db = guard.as_ref()?;

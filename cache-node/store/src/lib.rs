@@ -18,6 +18,7 @@
 //! | | [`slices`], [`partial`], [`pieces`] | reads of less than a chunk; an object being filled; adding missing chunks |
 //! | | [`blocks`] | verified reads of a part of a chunk |
 //! | | [`borrowed`] | small objects that are only in memory |
+//! | | [`file_hit`] | hits for small objects that are not in memory |
 //! | | [`read_ahead`], [`chunk_read`], [`cached_read`] | reads in batches, one by one, and without waiting |
 //! | | [`damage`], [`object`] | damaged chunks; an object in use by a reader |
 //! | changes | [`finish_batch`], [`commit`], [`room`], [`removal`] | batches of small objects, commits, evictions, removals |
@@ -82,6 +83,7 @@ mod database;
 mod disk_queue;
 mod error;
 mod expiry;
+mod file_hit;
 mod file_ids;
 mod finish_batch;
 mod finish_queue;
@@ -123,6 +125,7 @@ pub use chunk_buffer::ChunkBuffer;
 pub use config::{OBJECT_BYTES, OBJECTS_MAX, OBJECTS_MIN, StoreConfig};
 pub use contents::{LIST_MAX, Usage};
 pub use error::{Full, Result, StoreError};
+pub use file_hit::FileRead;
 pub use object::{Hit, StoredObject};
 pub use partial::{ChunkWrite, PartialObject, ReadPosition, SpillOutcome, SpilledChunk};
 pub use room::Priority;

@@ -17,14 +17,14 @@ use std::fs::File;
 use std::io::{self, IoSlice};
 use std::num::NonZeroU32;
 use std::ops::Range;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 use std::sync::Mutex;
 
 use rustix::fs::{Advice, FallocateFlags, OFlags, SeekFrom, fadvise, fallocate, fstatfs};
 use rustix::io::{Errno, pwritev, retry_on_intr};
 
-use super::bodies::{Bodies, FILE_MODE};
+use super::bodies::{Bodies, FILE_MODE, read_exactly};
 use super::catalog_row::Slot;
 use super::charge::BLOCK_BYTES;
 use super::error::{Fault, Result, StoreError};
@@ -176,8 +176,8 @@ impl Pack {
     pub(super) fn read(&self, slot: Slot, length: usize) -> Result<Vec<u8>, Fault> {
         let missing = || Fault::Damaged("the pack is missing".to_owned());
         let (file, offset) = self.locate(slot).ok_or_else(missing)?;
-        let mut body = vec![0; length];
-        let read = file.read_exact_at(&mut body, offset);
+        let mut body = Vec::with_capacity(length);
+        let read = read_exactly(file, &mut body, length, offset);
         read.map(|()| body).map_err(|error| StoreError::read_fault(&self.path, error))
     }
 

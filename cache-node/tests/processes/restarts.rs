@@ -78,6 +78,8 @@ fn small_files_are_hits_from_disk_and_then_from_memory() {
             let cache_status = reply.head.header("cache-status");
             assert!(cache_status.ends_with(source), "{target}: {cache_status}");
             assert!(reply.body == *body, "{target} differs");
+            // The general path gives every response an id.
+            assert_eq!(reply.head.header("x-request-id"), "", "{target} took no fast path");
         }
     }
     assert_eq!(origin.requests(), 2);

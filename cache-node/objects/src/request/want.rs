@@ -225,8 +225,9 @@ pub struct HitQuery<'a> {
     pub client: &'a RequestDirectives,
     /// Unix time in milliseconds.
     pub now_ms: u64,
-    /// Whether the caller would send the whole body of this object. Only then is a file read.
-    pub sends_body: &'a dyn Fn(&ObjectHead) -> bool,
+    /// Whether the caller would send the whole body of this object, or for `None` of most objects.
+    /// Only then is a file read.
+    pub sends_body: &'a dyn Fn(Option<&ObjectHead>) -> bool,
 }
 
 /// How the object was found, in the terms of RFC 9211.

@@ -22,7 +22,7 @@ use shoal_http::rewrite::follow::ContentSource;
 use shoal_http::rights;
 use shoal_http::site::may_be_anonymous;
 use shoal_proto::{Freshness, Header, Labels, ObjectHead};
-use shoal_store::Hit;
+use shoal_store::{FileRead, Hit};
 
 use super::failure::find_error;
 use crate::copies::is_sent_inline;
@@ -52,9 +52,12 @@ pub(crate) enum LocalLookup {
     Nothing,
 }
 
-/// The response to a request if it is fresh, and whole in memory or a small file in the page
-/// cache. Never waits. For `None`, call [`crate::Objects::get`].
-pub(crate) fn find_hit(engine: &Arc<Engine>, query: &HitQuery<'_>) -> Option<Hit> {
+/// See [`crate::Objects::hit`].
+pub(crate) fn find_hit(
+    engine: &Arc<Engine>,
+    query: &HitQuery<'_>,
+    read: &mut Option<FileRead>,
+) -> Option<Hit> {
     if wants_origin(query.client) {
         return None;
     }
@@ -83,7 +86,9 @@ pub(crate) fn find_hit(engine: &Arc<Engine>, query: &HitQuery<'_>) -> Option<Hit
         };
         let mut hit = store.hit(&key, &mut is_wanted);
         if hit.is_none() && variant.get().is_none() {
-            hit = store.hit_from_file(&key, |head| is_wanted(head) && (query.sends_body)(head));
+            hit = store.hit_from_file(&key, read, |head| {
+                head.is_none_or(&mut is_wanted) && (query.sends_body)(head)
+            });
         }
         match (hit, variant.get()) {
             (None, Some(variant)) if variant != key => key = variant,

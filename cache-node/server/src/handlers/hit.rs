@@ -1,12 +1,13 @@
-//! The fast path for memory hits, which are most requests, and for small files in the page cache.
+//! The fast path for memory hits, which are most requests, and for small objects on disk.
 //!
 //! The response is identical to that of the general path through [`crate::pipeline`] and
 //! [`crate::response::respond`]. `Age` and the `ttl` of `Cache-Status` count seconds, so headers are built
 //! once per second and object and then copied; [`crate::fast_path`] gets them already serialised.
 //!
-//! Invariants: nothing waits, and locks are held only to copy a pointer or headers. [`find`] alone
-//! decides which hits take a fast path; anything unusual takes the general one. So does a body for
-//! which the budget for memory has no room, since that path can read it in slices.
+//! Invariants: only [`finish_read`] waits, after which its caller asks again. Locks are held only to copy
+//! a pointer or headers. [`find`] alone decides which hits take a fast path; anything unusual takes the
+//! general one. So does a body for which the budget for memory has no room, since that path can read it
+//! in slices.
 
 use std::borrow::Cow;
 use std::cell::Cell;
@@ -19,7 +20,7 @@ use http::header::{
 use http::{HeaderMap, HeaderValue, Method};
 use parking_lot::RwLock;
 use shoal_base::clock;
-use shoal_base::memory::{MemoryUse, PIECE_BYTES_MIN};
+use shoal_base::memory::{MemoryUse, PIECE_BYTES_MIN, sizes};
 use shoal_base::metrics::ResponseSource;
 use shoal_base::trace::REQUEST_ID;
 use shoal_http::caching::{compression, web_files};
@@ -27,7 +28,7 @@ use shoal_http::site::Site;
 use shoal_http::upstream::{denials, ollama};
 use shoal_objects::{FetchedObject, HitQuery};
 use shoal_proto::ObjectHead;
-use shoal_store::Hit;
+use shoal_store::{FileRead, Hit};
 
 use super::{aborted_downloads, regions};
 use crate::Edge;
@@ -41,13 +42,15 @@ pub(crate) const CONDITIONS: [HeaderName; 5] =
     [IF_MATCH, IF_NONE_MATCH, IF_MODIFIED_SINCE, IF_UNMODIFIED_SINCE, RANGE];
 
 /// Returns the response if it needs no waiting; otherwise the cache request, if that was computed.
+/// `read` is as for [`shoal_objects::Objects::hit`].
 pub(crate) fn reply<'a>(
     edge: &Edge,
     request: &'a RequestView<'_>,
     paced_bytes: u64,
+    read: &mut Option<FileRead>,
 ) -> Result<Reply, Option<CacheRequest<'a>>> {
     let now_ms = clock::unix_ms();
-    let hit = find(edge, request, now_ms, &|| true)?;
+    let hit = find(edge, request, now_ms, &|| true, read)?;
     let length = hit.body().len();
     let budget = &edge.read_path.engine.memory;
     let decline = || Some(request.build_cache_request(&edge.secret, None));
@@ -95,13 +98,14 @@ pub(crate) fn serialized_response(
     edge: &Edge,
     request: &RequestView<'_>,
     paced_bytes: u64,
+    read: &mut Option<FileRead>,
 ) -> Option<(SerializedHead, Bytes)> {
     // `SettledRequest::new` may have turned another header into a range.
     if matches!(&request.headers, Cow::Owned(changed) if !wants_all(changed)) {
         return None;
     }
     let now_ms = clock::unix_ms();
-    let hit = find(edge, request, now_ms, &|| true).ok()?;
+    let hit = find(edge, request, now_ms, &|| true, read).ok()?;
     if !edge.read_path.engine.memory.allows_extra(hit.body().len() as u64, paced_bytes) {
         return None;
     }
@@ -115,14 +119,21 @@ pub(crate) fn serialized_response(
     Some((text, hit.body().clone()))
 }
 
-/// Whether the request would take a fast path now. Reads no file.
+/// Waits for the disk on behalf of a lookup that has left `read`; `None` if the general path must answer.
+pub(crate) async fn finish_read(edge: &Edge, read: FileRead) -> Option<FileRead> {
+    let engine = &edge.read_path.engine;
+    let _share = engine.memory.try_extra(sizes::REQUEST_BYTES + read.length(), 0)?;
+    engine.objects.finish_read(read).await
+}
+
+/// Whether the request would probably take a fast path now. Reads no file.
 pub(crate) fn is_ready(edge: &Edge, request: &RequestView<'_>) -> bool {
     let has_file = Cell::new(false);
     let may_read_file = || {
         has_file.set(true);
         false
     };
-    find(edge, request, clock::unix_ms(), &may_read_file).is_ok() || has_file.get()
+    find(edge, request, clock::unix_ms(), &may_read_file, &mut None).is_ok() || has_file.get()
 }
 
 /// Finds the response if it qualifies for a fast path: it needs no authorisation, the read path
@@ -133,6 +144,7 @@ fn find<'a>(
     request: &'a RequestView<'_>,
     now_ms: u64,
     may_read_file: &dyn Fn() -> bool,
+    read: &mut Option<FileRead>,
 ) -> Result<Hit, Option<CacheRequest<'a>>> {
     let site = &request.site;
     let method = &request.method;
@@ -156,11 +168,12 @@ fn find<'a>(
             && filters::is_same_for_all(site, head)
             && !web_files::is_stand_in(site, &request.target, head.status, head)
     };
-    let sends_body = &|head: &ObjectHead| {
+    let is_sent_as_stored =
+        |head: &ObjectHead| compression::choose_coding(site, headers, headers, head).is_none();
+    let sends_body = &|head: Option<&ObjectHead>| {
         *method == Method::GET
             && wants_all(headers)
-            && is_plain(head)
-            && compression::choose_coding(site, headers, headers, head).is_none()
+            && head.map_or(!site.compress.is_enabled(), |it| is_plain(it) && is_sent_as_stored(it))
             && may_read_file()
     };
     let query = HitQuery {
@@ -172,7 +185,7 @@ fn find<'a>(
         now_ms,
         sends_body,
     };
-    let hit = edge.read_path.engine.objects.hit(&query);
+    let hit = edge.read_path.engine.objects.hit(&query, read);
     let hit = match hit.filter(|hit| is_plain(hit.manifest().head())) {
         Some(hit) if site.compress.is_enabled() => {
             edge.read_path.engine.objects.select_coding(site, headers, hit)

@@ -181,17 +181,39 @@ impl MemoryCache {
     /// Caches a chunk that is cheap to read again, if there is free room, or if a cache full of such
     /// chunks would still have it since its last offer or eviction. A chunk that is read rarely thus
     /// evicts nothing, and the next read reuses its buffer while that is still in the CPU's cache.
-    pub(super) fn offer_chunk(&self, file: FileId, index: u32, chunk: &Bytes) {
-        let slot = (file, CacheSection::Chunk(index));
-        let charge = chunk.len() as u64 + ENTRY_BYTES;
+    /// Returns whether it was accepted.
+    pub(super) fn offer_chunk(&self, file: FileId, index: u32, chunk: &Bytes) -> bool {
+        let value = || CachedValue::Chunk(chunk.clone());
+        self.offer((file, CacheSection::Chunk(index)), chunk.len() as u64, value)
+    }
+
+    /// Like [`Self::offer_chunk`], for the manifest of an object whose chunk was not accepted. It is
+    /// always cached if the limit has room for such a manifest of all stored `objects`.
+    pub(super) fn offer_manifest(
+        &self,
+        file: FileId,
+        described: &Arc<CachedManifest>,
+        objects: usize,
+    ) {
+        if (described.bytes() + ENTRY_BYTES).saturating_mul(objects as u64) <= self.limit_bytes {
+            return self.put_manifest(file, Arc::clone(described));
+        }
+        let value = || CachedValue::Manifest(Arc::clone(described));
+        self.offer((file, CacheSection::Manifest), described.bytes(), value);
+    }
+
+    fn offer(&self, slot: CacheSlot, bytes: u64, value: impl FnOnce() -> CachedValue) -> bool {
+        let charge = bytes + ENTRY_BYTES;
         let fitting = (self.limit_bytes / charge) as usize / self.shards.len();
+        let mut is_accepted = false;
         self.change_shard(&slot, |entries, freed| {
-            if self.bytes() + charge <= self.limit_bytes
-                || entries.eviction.on_offer(&slot, fitting)
-            {
-                self.insert(entries, slot, CachedValue::Chunk(chunk.clone()), charge, freed);
+            is_accepted = self.bytes() + charge <= self.limit_bytes
+                || entries.eviction.on_offer(&slot, fitting);
+            if is_accepted {
+                self.insert(entries, slot, value(), charge, freed);
             }
         });
+        is_accepted
     }
 
     /// Caches a copy of a chunk if it fits into the cache at all.

@@ -30,8 +30,10 @@ impl std::fmt::Debug for CachedManifest {
 impl CachedManifest {
     /// Computes the ids, which takes about a millisecond for large objects.
     pub(crate) fn new(manifest: Manifest) -> Arc<Self> {
-        // The manifest remembers this id, so that no request has to compute it.
-        manifest.id();
+        if manifest.chunk_count() > 1 {
+            // The manifest remembers this id. A request that needs it must not hash a long manifest.
+            manifest.id();
+        }
         let object_id = manifest.object_id();
         let note = OnceLock::new();
         Arc::new(Self { manifest: Arc::new(manifest), object_id, note })

@@ -65,8 +65,8 @@ async fn object_that_is_removed_during_a_hit_is_neither_served_nor_cached() {
     let file = put(&store, 1, 20 * KIB).await.file_number();
     store.shared.disk.memory.forget_chunks(file, 0..1);
     // The freed slot of the pack still has the right bytes.
-    let remove = |_: &ObjectHead| store.shared.remove(&key(1), |_| true).unwrap();
-    assert!(store.hit_from_file(&key(1), remove).is_none());
+    let remove = |_: Option<&ObjectHead>| store.shared.remove(&key(1), |_| true).unwrap();
+    assert!(store.hit_from_file(&key(1), &mut None, remove).is_none());
     assert_eq!((store.locate(&key(1)), store.usage().memory_bytes), (None, 0));
 }
 
@@ -79,16 +79,16 @@ async fn small_file_is_a_hit_only_if_it_is_wanted_and_intact() {
     }
     let object = put(&store, 1, CHUNK).await;
 
-    assert!(store.hit_from_file(&key(1), |_| false).is_none());
+    assert!(store.hit_from_file(&key(1), &mut None, |_| false).is_none());
     assert_eq!(count_uses(&store, 1), 0, "an unwanted object was not used");
 
-    let hit = store.hit_from_file(&key(1), |_| true).unwrap();
+    let hit = store.hit_from_file(&key(1), &mut None, |_| true).unwrap();
     assert!(*hit.body() == body(1, CHUNK));
     assert_eq!(hit.source(), metrics::ResponseSource::Disk);
     assert_eq!(count_uses(&store, 1), 1);
 
     std::fs::write(store.shared.disk.bodies.path(object.file_number()), body(2, CHUNK)).unwrap();
-    assert!(store.hit_from_file(&key(1), |_| true).is_none());
+    assert!(store.hit_from_file(&key(1), &mut None, |_| true).is_none());
     put(&store, 3, CHUNK + 1).await;
-    assert!(store.hit_from_file(&key(3), |_| true).is_none(), "it has two chunks");
+    assert!(store.hit_from_file(&key(3), &mut None, |_| true).is_none(), "it has two chunks");
 }

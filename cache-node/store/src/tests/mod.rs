@@ -8,6 +8,7 @@ mod disk_full;
 mod duplicates;
 mod eviction_order;
 mod faults;
+mod file_hits;
 mod finish_queue;
 mod kill;
 mod million;

@@ -57,7 +57,7 @@ fn end_stall(release: &mpsc::Sender<()>) {
 /// Reads an object from [`put_on_disk`] from disk, and then from memory.
 async fn assert_hits(store: &Store, number: u64) {
     if store.shared.disk.bodies.supports_cached_reads {
-        let hit = store.hit_from_file(&key(number), |_| true).unwrap();
+        let hit = store.hit_from_file(&key(number), &mut None, |_| true).unwrap();
         assert_eq!(hit.source(), ResponseSource::Disk);
     }
     assert_stored(store, number, LENGTH).await;
@@ -191,7 +191,7 @@ fn list_locks_of_hits(store: &Store, number: u64) -> [Vec<TakenLock>; 3] {
     let key = key(number);
     let from_disk = taken::list_during(|| {
         assert!(store.hit(&key, |_| true).is_none());
-        store.hit_from_file(&key, |_| true).unwrap();
+        store.hit_from_file(&key, &mut None, |_| true).unwrap();
     });
     let from_memory = taken::list_during(|| drop(store.hit(&key, |_| true).unwrap()));
     let open = || futures::FutureExt::now_or_never(store.get(&key));
