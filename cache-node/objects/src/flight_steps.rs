@@ -35,7 +35,12 @@ const SOURCE_BACKOFF: Backoff = Backoff::from_millis(20, 1_000);
 impl FlightJob {
     /// Stores the origin's response that the job already has, and ends the flight.
     pub(crate) async fn run_fill(mut self) {
-        let last = FlightDriver::new(&mut self).fill(None).await;
+        let last = match FlightDriver::new(&mut self).fill(None).await {
+            FlightStep::Store(live, body_end) => {
+                on_heap(|| self.finish_fill(&live, body_end)).await
+            }
+            last => last,
+        };
         self.finish(last).await;
     }
 
@@ -119,6 +124,9 @@ impl<'a> FlightDriver<'a> {
                 FlightStep::Follow(filler) => self.follow(*filler).await,
                 FlightStep::Fill(lease) => self.fill(lease).await,
                 FlightStep::FetchRest(live) => on_heap(|| self.job.fetch_rest(&live)).await,
+                FlightStep::Store(live, body_end) => {
+                    on_heap(|| self.job.finish_fill(&live, body_end)).await
+                }
                 FlightStep::NextSource => return None,
                 FlightStep::End(_) => return Some(step),
             };

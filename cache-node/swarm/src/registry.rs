@@ -6,12 +6,13 @@
 //! Invariant: only fills under a lease can be followed, never transfers, so that followers form no
 //! cycles. Both provide chunks.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use shoal_base::clock;
+use shoal_base::generations::Generations;
 use shoal_proto::wire::v1::follow_failed::Reason;
 use shoal_proto::{LeaseId, ObjectId, ObjectKey};
 use tokio::sync::watch;
@@ -21,8 +22,8 @@ use super::live::Live;
 use super::source::ChunkSource;
 use super::survey::RecentSources;
 
-/// Most completed objects whose growth numbers are remembered, since other nodes may still use
-/// them.
+/// Completed objects per generation whose growth numbers are remembered, since other nodes may still
+/// use them.
 const GROWN_MAX: usize = 1_024;
 /// How often a request looks for the entry of a flight that is still asking the key's owner.
 const ENTRY_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -46,7 +47,7 @@ pub struct Fills {
     by_key: Mutex<HashMap<ObjectKey, Vec<FillStateSender>>>,
     pub(super) growing: WeakTable<Live>,
     pub(super) held: WeakTable<HeldObject>,
-    grown: Mutex<VecDeque<(ObjectKey, u64, ObjectId)>>,
+    grown: Mutex<Generations<(ObjectKey, u64), ObjectId, GROWN_MAX>>,
     pub(super) remembered: RecentSources,
 }
 
@@ -119,21 +120,14 @@ impl Fills {
 
     /// Records which object a growth number belongs to after the object was completed.
     pub fn record_grown(&self, key: ObjectKey, growth: u64, object: ObjectId) {
-        if growth == 0 {
-            return;
+        if growth != 0 {
+            self.grown.lock().insert((key, growth), object);
         }
-        let mut grown = self.grown.lock();
-        if grown.len() >= GROWN_MAX {
-            grown.pop_front();
-        }
-        grown.push_back((key, growth, object));
     }
 
     /// The object that a growth number belongs to.
     pub fn grown_object(&self, key: &ObjectKey, growth: u64) -> Option<ObjectId> {
-        let grown = self.grown.lock();
-        let found = grown.iter().rev().find(|known| (known.1, &known.0) == (growth, key));
-        found.map(|known| known.2)
+        self.grown.lock().get(&(*key, growth)).copied()
     }
 
     /// Returns when a request has waited long enough for a response that may be private to another user.

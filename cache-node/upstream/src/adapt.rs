@@ -14,6 +14,7 @@ use http::header::{
     IF_NONE_MATCH, IF_RANGE, IF_UNMODIFIED_SINCE, RANGE,
 };
 use http::{HeaderMap, Method, StatusCode};
+use shoal_base::heap::on_heap;
 use shoal_http::caching::origin_compression::{
     complete_accept_ranges, complete_tag, complete_vary,
 };
@@ -136,7 +137,7 @@ impl OriginClient {
         }
         let is_layer = shoal_http::upstream::is_layer(site, &request.target);
         let response = if follows && follow::is_enabled(site) {
-            self.send_following(site, request).await?
+            on_heap(|| self.send_following(site, request)).await?
         } else {
             self.send(site, request).await?
         };

@@ -5,6 +5,8 @@
 //! waiting requests get their outcome, the validation lock is freed, and the lease is released. A
 //! request that starts the next flight therefore neither joins this one nor shares its lease.
 
+use shoal_base::heap::on_heap;
+
 use super::end::FlightEnd;
 use super::job::{FlightJob, FlightStep};
 
@@ -48,6 +50,8 @@ impl FlightJob {
         let directory = &self.engine.directory;
         let key = self.key();
         let lease = self.lease.take().filter(|lease| directory.holds_lease(key, *lease));
-        directory.release(key, lease, pass_ms).await;
+        if lease.is_some() {
+            on_heap(|| directory.release(key, lease, pass_ms)).await;
+        }
     }
 }

@@ -47,6 +47,8 @@ pub(crate) enum FlightStep {
     Fill(Option<GrantedLease>),
     /// Fetch the rest from the origin for the current readers, because the disk rejects writes.
     FetchRest(Arc<Live>),
+    /// Store and publish an object whose body from the origin has ended at this offset, or failed.
+    Store(Arc<Live>, Result<u64, String>),
     /// Find another source: this one could not help.
     NextSource,
     /// End the flight.

@@ -58,7 +58,8 @@ impl FlightJob {
             body = self.remaining_range(&live, 0..u64::MAX).resumable(body, Some(&live));
         }
         let body_end = self.write_rest(&live, body, 0).await;
-        self.finish_fill(&live, body_end).await
+        // A step of its own, so that a busy node's batches do not keep the large future of each fill.
+        FlightStep::Store(live, body_end)
     }
 
     /// Writes the origin's bytes from `start` to the object's end, and verifies the whole object.

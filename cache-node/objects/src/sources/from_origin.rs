@@ -66,7 +66,7 @@ impl OriginFill<'_> {
             }
             None => self.fill_from_start().await,
         };
-        if !matches!(step, FlightStep::End(_)) {
+        if !matches!(step, FlightStep::Store(..) | FlightStep::End(_)) {
             self.job.release_lease(0).await;
         }
         step

@@ -40,7 +40,7 @@ impl<'a> ObjectPublisher<'a> {
     /// Publishes a filled object. Also replicates it if it is small and its length was announced.
     pub(super) async fn place_filled(&self, stored: &Arc<StoredObject>, announced: &ObjectHead) {
         if stored.is_borrowed() {
-            return self.publish_borrowed(stored).await;
+            return on_heap(|| self.publish_borrowed(stored)).await;
         }
         if is_sent_inline(announced) && self.lease.is_some() {
             self.engine.copies.replicate(stored);
@@ -106,7 +106,7 @@ impl<'a> ObjectPublisher<'a> {
                 {
                     let position = manifest.head().fence_position;
                     let as_old = move |head: &ObjectHead| head.fence_position <= position;
-                    self.engine.gate.remove(self.key, as_old).await;
+                    on_heap(|| self.engine.gate.remove(self.key, as_old)).await;
                 }
             }
             return;
