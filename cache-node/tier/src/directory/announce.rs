@@ -23,6 +23,9 @@ const BUSY_GATHER_MS: u64 = 100;
 /// How many periods a busy node collects changes of small objects. A log entry costs the tier more CPU
 /// time than the few calls for an object that was just evicted.
 const BUSY_PERIODS_MAX: usize = 16;
+/// How long removals wait for another change, whose log entry they then share, in milliseconds. Meanwhile,
+/// a request for a removed object may cost another node one call.
+const REMOVALS_GATHER_MS: u64 = 1_000;
 /// Pause after a batch that could not be committed, in milliseconds.
 const RETRY_PAUSE_MS: u64 = 200;
 
@@ -72,6 +75,10 @@ impl HoldingChange {
         };
         Self { key, object, held, is_large: false }
     }
+
+    fn is_removal(&self) -> bool {
+        self.held == HeldChunks::Nothing
+    }
 }
 
 impl Directory {
@@ -82,7 +89,7 @@ impl Directory {
             gather_changes(&mut changes, &mut batch, self.is_busy()).await;
             // A late removal would undo the publication of an object that was fetched again. An
             // object that returns after this check finds its removal in `removing`.
-            let removals = batch.iter().filter(|change| change.held == HeldChunks::Nothing);
+            let removals = batch.iter().filter(|change| change.is_removal());
             self.removing.send_replace(removals.map(|change| change.object).collect());
             batch.retain(|HoldingChange { key, object, held, .. }| {
                 *held != HeldChunks::Nothing || (self.local.held)(key) != Some(*object)
@@ -127,6 +134,10 @@ async fn gather_changes(
     batch: &mut Vec<HoldingChange>,
     is_busy: bool,
 ) {
+    if !is_busy && batch.iter().all(HoldingChange::is_removal) {
+        // After this time, the removals are sent by themselves.
+        let _ = tokio::time::timeout(ms(REMOVALS_GATHER_MS), gather_removals(changes, batch)).await;
+    }
     let (period_ms, periods) =
         if is_busy { (BUSY_GATHER_MS, BUSY_PERIODS_MAX) } else { (GATHER_MS, 1) };
     for _ in 0..periods {
@@ -139,6 +150,19 @@ async fn gather_changes(
         if is_urgent(batch) {
             return;
         }
+    }
+}
+
+/// Adds changes to `batch` until one is no removal, or the batch is large.
+async fn gather_removals(
+    changes: &mut mpsc::Receiver<HoldingChange>,
+    batch: &mut Vec<HoldingChange>,
+) {
+    while batch.len() < QUEUE_MAX
+        && batch.last().is_some_and(HoldingChange::is_removal)
+        && let Some(change) = changes.recv().await
+    {
+        batch.push(change);
     }
 }
 
@@ -224,6 +248,27 @@ mod tests {
         assert!(!is_urgent(&[change(HeldChunks::Nothing)]));
         assert!(is_urgent(&[HoldingChange { is_large: true, ..change(HeldChunks::All) }]));
         assert!(is_urgent(&[change(HeldChunks::All), change(HeldChunks::Some(vec![1]))]));
+    }
+
+    #[tokio::test]
+    async fn removals_wait_for_the_next_other_change() {
+        let (key, object) = (ObjectKey::new([1; 32]), ObjectId::new([1; 32]));
+        let change = |held| HoldingChange { key, object, held, is_large: false };
+        let (sender, mut changes) = mpsc::channel(QUEUE_MAX);
+        let mut batch = vec![change(HeldChunks::Nothing)];
+        {
+            let mut gathering = std::pin::pin!(gather_removals(&mut changes, &mut batch));
+            sender.try_send(change(HeldChunks::Nothing)).unwrap();
+            assert!(futures::poll!(&mut gathering).is_pending());
+            sender.try_send(change(HeldChunks::All)).unwrap();
+            assert!(futures::poll!(&mut gathering).is_ready());
+        }
+        assert_eq!(batch.len(), 3);
+
+        let mut alone = vec![change(HeldChunks::Nothing)];
+        let began = shoal_base::clock::monotonic();
+        gather_changes(&mut changes, &mut alone, false).await;
+        assert!(shoal_base::clock::since(began) >= ms(REMOVALS_GATHER_MS));
     }
 
     #[test]

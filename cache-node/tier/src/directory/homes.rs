@@ -139,6 +139,17 @@ impl Directory {
         request: &R,
         call: impl AsyncFn(&mut SuperNodeClient, R) -> Result<Response<T>, Status>,
     ) -> Result<T, RpcError> {
+        self.call_any_home(key, deadline, request, call).await.map(|(_, reply)| reply)
+    }
+
+    /// Like [`Directory::call`], and also returns which super-node has answered.
+    pub(super) async fn call_any_home<R: Clone, T>(
+        &self,
+        key: &ObjectKey,
+        deadline: impl Into<Deadline>,
+        request: &R,
+        call: impl AsyncFn(&mut SuperNodeClient, R) -> Result<Response<T>, Status>,
+    ) -> Result<(NodeId, T), RpcError> {
         let Deadline { total, per_attempt, without_lease } = deadline.into();
         let start = clock::monotonic();
         let mut last = RpcError::retry("no super-node is known");
@@ -160,7 +171,7 @@ impl Directory {
                 let failed = answer.as_ref().is_err_and(should_fail_over);
                 self.avoided.record(member.id, failed);
                 if !failed {
-                    return answer;
+                    return answer.map(|reply| (member.id, reply));
                 }
                 self.metrics.failures.inc();
                 if self.voters.borrow().called().iter().all(|it| self.avoided.has_failed(it.id)) {

@@ -99,12 +99,18 @@ impl Directory {
         by_home.into_values().collect()
     }
 
-    /// Removes a lease that has ended, and reports this to the key's homes.
-    pub(super) async fn end_lease(&self, key: ObjectKey, lease: GrantedLease) {
+    /// Removes a lease that has ended, and reports this to the key's homes, except to one that has `ended`
+    /// it already.
+    pub(super) async fn end_lease(
+        &self,
+        key: ObjectKey,
+        lease: GrantedLease,
+        ended: Option<NodeId>,
+    ) {
         self.held_leases.remove(key, lease);
         let request = v1::ShadowRequest { ended: true, ..self.shadow_request(key, lease) };
         let homes = self.homes(&key);
-        let notified = homes.iter().take(HOMES_NOTIFIED);
+        let notified = homes.iter().take(HOMES_NOTIFIED).filter(|home| Some(home.id) != ended);
         join_all(notified.map(|home| self.shadow(home, request.clone(), RPC_DEADLINE_MS))).await;
     }
 

@@ -59,6 +59,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use shoal_base::heap::on_heap;
 use shoal_base::read_mostly::ReadMostly;
 use shoal_proto::limits::{RPC_DEADLINE_MS, WRITE_DEADLINE_MS};
 use shoal_proto::wire::v1;
@@ -379,11 +380,11 @@ impl Directory {
         };
         if let Some(lease) = node_lease {
             self.held_leases.remove(key, lease);
-            self.notify_home_nodes(&key, &request, Self::handle_publish, HomeClient::publish).await;
+            on_heap(|| self.publish_at_home_nodes(&key, &request)).await;
             request.lease_id = 0;
-            self.report_tierless_fill(manifest.head()).await;
+            on_heap(|| self.report_tierless_fill(manifest.head())).await;
         } else if !self.reaches_tier() {
-            self.notify_home_nodes(&key, &request, Self::handle_publish, HomeClient::publish).await;
+            on_heap(|| self.publish_at_home_nodes(&key, &request)).await;
         }
         if !self.has_session_lease() {
             self.backlog.lock().record(key, PendingChange::Publish(manifest.object_id()));
@@ -397,9 +398,23 @@ impl Directory {
         {
             return Ok(is_current);
         }
-        let reply = self.call(&key, WRITE_DEADLINE_MS, &request, SuperNodeClient::publish).await?;
-        if let Some(lease) = tier_lease {
-            self.end_lease(key, lease).await;
+        on_heap(|| self.publish_alone(key, tier_lease, &request)).await
+    }
+
+    async fn publish_at_home_nodes(&self, key: &ObjectKey, request: &v1::PublishRequest) {
+        self.notify_home_nodes(key, request, Self::handle_publish, HomeClient::publish).await;
+    }
+
+    async fn publish_alone(
+        &self,
+        key: ObjectKey,
+        lease: Option<GrantedLease>,
+        request: &v1::PublishRequest,
+    ) -> Result<bool, RpcError> {
+        let (home, reply) =
+            self.call_any_home(&key, WRITE_DEADLINE_MS, request, SuperNodeClient::publish).await?;
+        if let Some(lease) = lease {
+            self.end_lease(key, lease, Some(home)).await;
         }
         Ok(reply.current)
     }
@@ -425,7 +440,7 @@ impl Directory {
         {
             tracing::debug!(%error, "a lease was not released, it will expire");
         }
-        self.end_lease(key, lease).await;
+        self.end_lease(key, lease, None).await;
     }
 
     /// Announces a change in what this node holds; waits while the queue is full. Without the tier,

@@ -112,15 +112,20 @@ async fn gather(
 ) -> Vec<QueuedCommand> {
     let mut bytes = first.bytes;
     let mut batch = vec![first];
-    let gathering = async {
+    let mut take_queued = || {
         while bytes < BATCH_BYTES && batch.len() < BATCH_COMMANDS_MAX {
-            let Some(item) = items.recv().await else { return };
+            let Ok(item) = items.try_recv() else { return false };
             bytes += item.bytes;
             batch.push(item);
         }
+        true
     };
-    // After this time, the batch is proposed as it is.
-    let _ = tokio::time::timeout(ms(GATHER_MS), gathering).await;
+    let is_full = take_queued();
+    if !is_full {
+        // Waiting on the queue instead would wake this thread for every command.
+        tokio::time::sleep(ms(GATHER_MS)).await;
+        take_queued();
+    }
     batch
 }
 

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use shoal_base::clock;
+use shoal_base::heap::on_heap;
 use shoal_base::membership::{Member, Role};
 use shoal_base::rpc::{self, MESSAGE_BYTES_MAX};
 use shoal_proto::limits::{
@@ -236,8 +237,9 @@ impl v1::index_server::Index for IndexService {
     async fn publish(&self, request: Request<v1::PublishRequest>) -> IndexReply<v1::PublishReply> {
         let (node, _) = self.authenticate(&request, request.get_ref().node_id).await?;
         let publications = checks::parse_publications(request.into_inner())?;
-        let published =
-            publications.into_iter().map(|(lease, head)| node.publish_head(lease, head));
+        let published = publications
+            .into_iter()
+            .map(|(lease, head)| on_heap(|| node.publish_head(lease, head)));
         Ok(Response::new(batched::publish_all(published.collect()).await?))
     }
 

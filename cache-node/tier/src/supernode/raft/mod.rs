@@ -243,7 +243,7 @@ impl Raft {
         Ok((raft, index))
     }
 
-    /// What this super-node knows of the tier, as it changes.
+    /// What this super-node knows of the tier. A new entry or a heartbeat alone wakes no receiver.
     pub fn watch(&self) -> channel::Receiver<TierState> {
         self.tier.clone()
     }

@@ -50,6 +50,13 @@ impl TierState {
         self.voters.contains(&id) || self.learners.contains(&id)
     }
 
+    /// Whether at most the applied position and the times of answers differ.
+    fn has_same_roles(&self, other: &Self) -> bool {
+        (self.leader, self.term, &self.failed) == (other.leader, other.term, &other.failed)
+            && (&self.voters, &self.learners) == (&other.voters, &other.learners)
+            && self.held_back == other.held_back
+    }
+
     /// On the leader: the minimum time for which another super-node has been silent.
     pub fn silence(&self, id: NodeId, now: Instant) -> Duration {
         let heard = self.heartbeats.get(&id).copied().flatten().max(self.led_since);
@@ -128,7 +135,10 @@ pub(super) fn spawn_watcher(
             let stopped = matches!(metrics.running_state, Err(Fatal::Stopped));
             let failed = state.failed.clone();
             // This is sent before the stop, so that others can find the reason then.
-            sender.send_replace(state);
+            sender.send_if_modified(|known| {
+                let earlier = std::mem::replace(known, state);
+                !known.has_same_roles(&earlier)
+            });
             match failed {
                 Some(why) if stopped => tracing::info!(why, "Raft has stopped"),
                 Some(why) => {
