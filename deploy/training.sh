@@ -9,7 +9,9 @@
 # The benchmarks that train: hits, misses, TLS, a full cluster and large files. Code that none of them
 # reaches is optimised for size.
 readonly TRAINING_RUNS=(
-    "--only workloads --workloads small,small-tls,medium-tls,disk,misses,mixed,handshakes --shrink 4 --rounds 1 --duration 2s"
+    "--only workloads --workloads small,small-tls,medium-tls,disk,mixed,handshakes --shrink 4 --rounds 1 --duration 2s"
+    # The compiler optimises only frequent code for speed, and a second has few misses.
+    "--only workloads --workloads misses --rounds 3 --duration 8s"
     "--only offload --content web --servers 3 --systems shoal --shrink 4 --disk 96MiB --requests 12000 --seed 7"
     "--only offload --content expiring,films --systems shoal --shrink 4 --seed 7"
     "--only large-file --systems shoal --size 256MiB --rounds 1"
@@ -59,5 +61,6 @@ train_compiler() {
             --shoal "$target_folder/$host/${profile:?}/shoal" >/dev/null
     done
     "$profdata" merge --output "$counts/shoal.profdata" "$counts"/*.profraw
-    RUSTFLAGS+=" -Cprofile-use=$counts/shoal.profdata"
+    # Moving the branches that never ran out of their functions keeps the others on fewer pages.
+    RUSTFLAGS+=" -Cprofile-use=$counts/shoal.profdata -Cllvm-args=-enable-split-machine-functions"
 }

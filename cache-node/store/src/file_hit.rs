@@ -161,10 +161,8 @@ impl StoreState {
             memory.put_chunk(file, 0, body.clone());
             true
         };
-        match (head_source, is_body_cached) {
-            (ResponseSource::Memory, _) => {}
-            (_, true) => memory.put_manifest(file, Arc::clone(&described)),
-            (_, false) => memory.offer_manifest(file, &described, self.table.len()),
+        if head_source == ResponseSource::Disk {
+            memory.offer_manifest(file, &described, is_body_cached, self.table.len());
         }
         Some(Hit { described, body, source })
     }

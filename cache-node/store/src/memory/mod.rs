@@ -42,6 +42,9 @@ const SHARD_BYTES_MIN: u64 = 8 * 1024 * 1024;
 /// An eviction compares its own shard with one other, or with this many if it has few entries.
 const COMPARED_SHARDS_MAX: usize = 3;
 const FEW_ENTRIES: usize = 128;
+/// Manifests begin with this many uses, while all of them fit into the limit divided by this number.
+const MANIFEST_USES: u8 = 3;
+const MANIFESTS_DIVISOR: u64 = 8;
 /// A body's chunks go to the shards in turn, this many at a time. Those that share [`Pages`] thus share
 /// a shard.
 const STRIPE_CHUNKS: u32 = HUGE_PAGE_BYTES as u32 / CHUNK_BYTES_MIN;
@@ -187,19 +190,29 @@ impl MemoryCache {
         self.offer((file, CacheSection::Chunk(index)), chunk.len() as u64, value)
     }
 
-    /// Like [`Self::offer_chunk`], for the manifest of an object whose chunk was not accepted. It is
-    /// always cached if the limit has room for such a manifest of all stored `objects`.
+    /// Offers a manifest that was read from the catalog. It is cached together with its chunk, or by the
+    /// rule of [`Self::offer_chunk`]. But if such manifests of all stored `objects` would take only a small
+    /// share of the limit, it is cached as a popular entry: each saves far more time per byte than a chunk.
     pub(super) fn offer_manifest(
         &self,
         file: FileId,
         described: &Arc<CachedManifest>,
+        has_chunk: bool,
         objects: usize,
     ) {
-        if (described.bytes() + ENTRY_BYTES).saturating_mul(objects as u64) <= self.limit_bytes {
-            return self.put_manifest(file, Arc::clone(described));
-        }
+        let slot = (file, CacheSection::Manifest);
         let value = || CachedValue::Manifest(Arc::clone(described));
-        self.offer((file, CacheSection::Manifest), described.bytes(), value);
+        let charge = described.bytes() + ENTRY_BYTES;
+        if charge.saturating_mul(objects as u64) <= self.limit_bytes / MANIFESTS_DIVISOR {
+            self.change_shard(&slot, |entries, freed| {
+                self.insert(entries, slot, value(), charge, freed);
+                (0..MANIFEST_USES).for_each(|_| entries.eviction.on_use(&slot));
+            });
+        } else if has_chunk {
+            self.put(slot, value(), described.bytes());
+        } else {
+            self.offer(slot, described.bytes(), value);
+        }
     }
 
     fn offer(&self, slot: CacheSlot, bytes: u64, value: impl FnOnce() -> CachedValue) -> bool {

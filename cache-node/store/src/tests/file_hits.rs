@@ -96,3 +96,45 @@ async fn damaged_body_is_no_hit() {
     assert!(read_from_disk(&store, 2).await.is_none());
     assert_eq!(store.usage().memory_bytes, 0);
 }
+
+/// Reads an object, and returns whether its manifest and its body were in memory.
+async fn read_and_locate(store: &Store, number: u64) -> [bool; 2] {
+    let (mut read, mut has_manifest) = (None, true);
+    let mut hit = store.hit_from_file(&key(number), &mut read, |head| {
+        has_manifest &= head.is_some();
+        true
+    });
+    if let Some(begun) = read {
+        hit = store.hit_from_file(&key(number), &mut store.finish_read(begun).await, |_| true);
+    }
+    [has_manifest, hit.unwrap().source() == ResponseSource::Memory]
+}
+
+#[tokio::test]
+async fn few_manifests_outlast_their_bodies_in_memory() {
+    const OBJECTS: u64 = 128;
+    const READS: u64 = 1_500;
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path(), 64 * MIB, 0).await;
+    for number in 0..OBJECTS {
+        put(&store, number, CHUNK).await;
+    }
+    drop(store);
+    let store = open(dir.path(), 64 * MIB, 8 * MIB).await;
+    if !store.shared.disk.bodies.supports_cached_reads {
+        return skip::skip("the temporary directory is not on ext4, XFS or Btrfs");
+    }
+    let mut misses = [0; 2];
+    for turn in 0..READS {
+        let number = twox_hash::XxHash3_64::oneshot(&turn.to_be_bytes()) % OBJECTS;
+        for (count, was_cached) in misses.iter_mut().zip(read_and_locate(&store, number).await) {
+            *count += u64::from(!was_cached);
+        }
+    }
+    // The first read of each object needs the disk in any case.
+    let [manifests, bodies] = misses.map(|count| count - OBJECTS);
+    assert!(
+        bodies > READS / 2 && manifests < bodies / 4,
+        "{manifests} and {bodies} were read again"
+    );
+}
