@@ -6,13 +6,14 @@
 #   REGISTRY_USER, REGISTRY_PASSWORD   the login; by default the stored logins of skopeo and Helm
 #   RELEASE_TAG=v1.2.3   refuse to publish unless the sources have this version
 #   PROFILE=dist         or release, dev or quick; BINARIES=folder takes programs that are already built
-#   PGO=1                adds profile-guided optimisation
+#   PGO=0                no profile-guided optimisation. By default, dist has it unless TARGET is set
 #
 # Everything is built before the first push, and the chart is pushed last. A version whose chart is in
 # the registry is therefore complete, and is never replaced. A run that failed can be repeated.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 . ci/programs.sh
+[[ ${PROFILE:-dist} != dist || -n ${TARGET:-} ]] || PGO=${PGO:-1}
 . deploy/profile.sh
 . deploy/registry.sh
 # Compilers and build scripts do not inherit the password.

@@ -29,6 +29,8 @@ jobs:
     env:
       # Linking one program takes 6 GB of memory. The standard runner has 16 GB, but 8 GB in a private repository.
       CARGO_BUILD_JOBS: ${{ github.event.repository.private && !vars.RUNNER && '1' || '2' }}
+      # Linking the program that is trained takes 8 GB.
+      PGO: ${{ github.event.repository.private && !vars.RUNNER && '0' || '1' }}
       # The checkout belongs to the runner's user, not to root.
       GIT_CONFIG_COUNT: "1"
       GIT_CONFIG_KEY_0: safe.directory
@@ -41,6 +43,7 @@ jobs:
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
+      - run: rustup component add llvm-tools
       - run: make publish
         env:
           REGISTRY: ${{ contains(vars.REGISTRY, '/') && vars.REGISTRY || format('{0}/{1}', vars.REGISTRY, github.repository) }}
