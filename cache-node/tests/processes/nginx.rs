@@ -203,8 +203,11 @@ fn large_files(folder: &Path) -> Vec<Page> {
     let size = |file: &PathBuf| fs::metadata(file).map_or(0, |meta| meta.len());
     let (large, others): (Vec<_>, Vec<_>) =
         files.into_iter().partition(|file| size(file) > LARGE_BYTES_MIN);
-    for file in &large {
-        symlink(file, folder.join(file.file_name().unwrap())).unwrap();
+    // A toolchain can have one library in several folders.
+    let large: BTreeMap<_, _> =
+        large.iter().map(|file| (file.file_name().unwrap(), file)).collect();
+    for (name, file) in large {
+        symlink(file, folder.join(name)).unwrap();
     }
     let mut together = File::create(folder.join("archives.bin")).unwrap();
     let mut written = 0;
