@@ -4,6 +4,7 @@
 //! Invariants: kinds are a closed set; the memory of logged refusals is bounded
 //! (`crate::refusals`); logs contain the error message but no other content of a request.
 
+use std::fmt::Display;
 use std::sync::Arc;
 
 use shoal_proto::wire::v1;
@@ -64,8 +65,9 @@ impl RefusalRecorder {
     }
 
     /// Records the status of a call by `peer`, if it is a refusal.
-    pub(super) fn record(&self, peer: &str, method: &str, status: &Status) {
+    pub(super) fn record(&self, peer: &impl Display, method: &str, status: &Status) {
         let Some(kind) = classify_refusal(status) else { return };
+        let peer = &*peer.to_string();
         if let Some(metrics) = &self.metrics {
             metrics.refused(kind).inc();
         }

@@ -6,6 +6,8 @@
 //!
 //! Invariant: calls that are not made for a client's request are sent unchanged.
 
+use std::fmt;
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -14,6 +16,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::{Extensions, HeaderMap, Request, Response};
 use http_body::{Body as HttpBody, Frame, SizeHint};
+use rustls_pki_types::CertificateDer;
 use tonic::body::Body;
 use tonic::transport::Channel as Plain;
 use tonic::transport::server::{TcpConnectInfo, TlsConnectInfo};
@@ -32,7 +35,7 @@ const METHOD_BYTES_MAX: usize = 64;
 struct TracedCall {
     span: Option<Span>,
     /// On the called side: where refusals are recorded, the caller, and the method.
-    refusals: Option<(RefusalRecorder, String, String)>,
+    refusals: Option<(RefusalRecorder, Caller, String)>,
 }
 
 impl TracedCall {
@@ -109,9 +112,10 @@ impl Side {
                 let path = request.uri().path();
                 let method = path.get(..METHOD_BYTES_MAX.min(path.len())).unwrap_or_default();
                 let method = method.to_owned();
-                let caller = caller_name(request.extensions());
+                let caller = Caller::new(request.extensions());
                 let trace = Trace::from_member_call(request.headers());
-                let span = trace.map(|trace| call_span(&trace, &method, SpanKind::Server, &caller));
+                let span = trace
+                    .map(|trace| call_span(&trace, &method, SpanKind::Server, &caller.to_string()));
                 TracedCall { span, refusals: Some((refusals.clone(), caller, method)) }
             }
         }
@@ -167,15 +171,34 @@ where
     }
 }
 
-/// The caller's name from its certificate, or else its IP address. The port would differ every
-/// time.
-fn caller_name(extensions: &Extensions) -> String {
-    let secured = extensions.get::<TlsConnectInfo<TcpConnectInfo>>();
-    let certificates = secured.and_then(TlsConnectInfo::peer_certs);
-    let certified = certificates.and_then(|chain| tls::member_name(chain.first()?));
-    let socket = secured.map(TlsConnectInfo::get_ref).or_else(|| extensions.get());
-    let address = || Some(socket?.remote_addr()?.ip().to_string());
-    certified.or_else(address).unwrap_or_else(|| "unknown".to_owned())
+/// The member that makes a call. Few calls need its name, and parsing the certificate takes time.
+struct Caller {
+    certificates: Option<Arc<Vec<CertificateDer<'static>>>>,
+    /// The port would differ every time.
+    address: Option<IpAddr>,
+}
+
+impl Caller {
+    fn new(extensions: &Extensions) -> Self {
+        let secured = extensions.get::<TlsConnectInfo<TcpConnectInfo>>();
+        let socket = secured.map(TlsConnectInfo::get_ref).or_else(|| extensions.get());
+        Self {
+            certificates: secured.and_then(TlsConnectInfo::peer_certs),
+            address: socket.and_then(|socket| Some(socket.remote_addr()?.ip())),
+        }
+    }
+}
+
+/// The name from the certificate, or else the IP address.
+impl fmt::Display for Caller {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let certificate = self.certificates.as_ref().and_then(|chain| chain.first());
+        match (certificate.and_then(tls::member_name), self.address) {
+            (Some(name), _) => out.write_str(&name),
+            (None, Some(address)) => address.fmt(out),
+            (None, None) => out.write_str("unknown"),
+        }
+    }
 }
 
 /// A response body that ends the trace of its call.
