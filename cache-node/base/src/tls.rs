@@ -42,7 +42,7 @@ use rustls::crypto::CryptoProvider;
 use rustls::crypto::aws_lc_rs::{self, kx_group};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
-use rustls::{ClientConfig, RootCertStore};
+use rustls::{CipherSuite, ClientConfig, RootCertStore};
 use rustls_pki_types::{CertificateDer, ServerName};
 use tokio_rustls::TlsConnector;
 
@@ -176,7 +176,7 @@ impl Pem {
             builder.with_single_cert(chain.clone(), key.clone_key())
         });
         let server = server.map_err(unusable)?;
-        let client = ClientConfig::builder_with_provider(provider())
+        let client = ClientConfig::builder_with_provider(member_provider())
             .with_safe_default_protocol_versions()
             .map_err(unusable)?
             .with_root_certificates(roots)
@@ -324,6 +324,14 @@ pub fn provider() -> Arc<CryptoProvider> {
     let kx_groups =
         vec![kx_group::X25519MLKEM768, kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1];
     Arc::new(CryptoProvider { kx_groups, ..aws_lc_rs::default_provider() })
+}
+
+/// The ciphers with which a member calls another. AES-128 comes first, as in browsers, since it has 10
+/// rounds instead of 14, and every chunk between nodes is encrypted and decrypted.
+fn member_provider() -> Arc<CryptoProvider> {
+    let mut ciphers = Arc::unwrap_or_clone(provider());
+    ciphers.cipher_suites.sort_by_key(|it| it.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
+    Arc::new(ciphers)
 }
 
 /// Makes [`provider`] the default of libraries that configure TLS themselves, unless there is one.
