@@ -131,12 +131,9 @@ fn enable_admin(running: &RunningMember, node: &Arc<SuperNode>, tasks: &Tasks) {
     let view = node.view();
     let for_mode = node.clone();
     let members = view.clone();
-    let observe = move || {
-        let SuperStatus { leader, in_touch, .. } = for_mode.status();
-        TierObservation {
-            tier_reachable: leader.is_some() && in_touch,
-            voters: members.borrow().voters().count(),
-        }
+    let observe = move || TierObservation {
+        tier_reachable: for_mode.reaches_tier(),
+        voters: members.borrow().voters().count(),
     };
     let mode = mode::follow(running, observe, tasks);
     let for_status = node.clone();

@@ -332,6 +332,11 @@ impl SuperNode {
         }
     }
 
+    /// Whether it knows a leader, and has recently applied everything that was committed.
+    pub fn reaches_tier(&self) -> bool {
+        self.in_touch() && self.raft.watch().borrow().leader.is_some()
+    }
+
     /// How the disk with the log responds. Never waits for that disk.
     pub fn disk_health(&self) -> raft::DiskHealth {
         self.raft.disk_health()
