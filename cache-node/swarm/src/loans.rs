@@ -5,6 +5,7 @@
 //! store the object instead, and exchange its chunks. A holder that stops recalls all loans.
 
 use std::collections::HashMap;
+use std::ops::Range;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -129,12 +130,16 @@ impl Loan {
         Pin::new(&mut *self.recall.lock()).peek().now_or_never().is_some()
     }
 
-    /// Fetches and verifies a chunk.
+    /// Fetches chunks with one request, and passes each to `accept` once it is verified.
     ///
     /// # Errors
-    /// When the holder does not send the right chunk.
-    pub async fn fetch_chunk(&self, index: u32) -> Result<Bytes, RpcError> {
-        self.peers.fetch_chunk(&self.holder, &self.manifest, self.object, index).await
+    /// When the holder does not send the right chunks.
+    pub async fn fetch_chunks(
+        &self,
+        indexes: Range<u32>,
+        accept: impl FnMut(Bytes),
+    ) -> Result<(), RpcError> {
+        self.peers.fetch_chunks(&self.holder, &self.manifest, self.object, indexes, accept).await
     }
 }
 
@@ -150,17 +155,34 @@ impl Peers {
         object: ObjectId,
         index: u32,
     ) -> Result<Bytes, RpcError> {
+        let mut chunk = Bytes::new();
+        self.fetch_chunks(holder, manifest, object, index..index + 1, |data| chunk = data).await?;
+        Ok(chunk)
+    }
+
+    async fn fetch_chunks(
+        &self,
+        holder: &Member,
+        manifest: &Manifest,
+        object: ObjectId,
+        indexes: Range<u32>,
+        mut accept: impl FnMut(Bytes),
+    ) -> Result<(), RpcError> {
         let target = ChunkTarget { key: manifest.head().key, object: Some(object), growth: 0 };
-        let mut chunks = self.chunks(holder, target, &[index]).await?;
+        let mut chunks = self.chunks(holder, target, &Vec::from_iter(indexes.clone())).await?;
         let missing = || RpcError::new(ErrorKind::NotFound, "the holder lacks a chunk");
-        let (_, data) = chunks.next().await.ok_or_else(missing)??;
+        for index in indexes {
+            let next = chunks.next().await.transpose()?;
+            let (_, data) = next.filter(|(sent, _)| *sent == index).ok_or_else(missing)?;
+            if manifest.hash(index) != Some(ChunkHash::from_chunk(&data)) {
+                self.metrics().bad_chunks.inc();
+                return Err(RpcError::new(ErrorKind::Corrupt, "the holder sent a wrong chunk"));
+            }
+            self.received(holder, data.len() as u64);
+            accept(data);
+        }
         // A stream that is dropped before its end would be cancelled.
         chunks.next().await;
-        if manifest.hash(index) != Some(ChunkHash::from_chunk(&data)) {
-            self.metrics().bad_chunks.inc();
-            return Err(RpcError::new(ErrorKind::Corrupt, "the holder sent a wrong chunk"));
-        }
-        self.received(holder, data.len() as u64);
-        Ok(data)
+        Ok(())
     }
 }
