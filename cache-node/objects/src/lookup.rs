@@ -33,9 +33,9 @@ use crate::request::error::{FetchError, Result};
 use crate::request::want::Lookup;
 use crate::response::found::{FoundObject, LookupResult};
 use crate::source::ClientStanding;
-use crate::sources::from_peers::find_lent;
 use crate::sources::from_store::{LocalLookup, find_stored};
 use crate::sources::individual::{fetch_individually, pass_request};
+use crate::sources::loans::find_lent;
 
 /// How often a request waits for a response that it cannot use. After one error or private response,
 /// the next may be shareable.

@@ -14,6 +14,8 @@ use crate::scenario::{
 const BULKY_BYTES: usize = (FULL_BUDGET_MIB << 20) as usize / 32 + 5000;
 /// One generated scenario runs per this many seeds.
 const SEEDS_PER_SCENARIO: usize = 250;
+/// The `Cache-Status` of a fresh loan, and of a validated one.
+const LOAN_STATUSES: [&str; 2] = ["fwd=uri-miss; detail=peer", "fwd-status=304; detail=peer"];
 
 /// Node 1 fills and publishes the resource, and node 0 reads it.
 fn list_lending_steps(user: User, resource: usize) -> [Step; 3] {
@@ -47,6 +49,20 @@ fn build_purged_files() -> Scenario {
     scenario
 }
 
+/// A public file that node 0 validates for its holder, and that is replaced afterwards.
+fn build_validated_file() -> Scenario {
+    let mut scenario = Scenario::empty(0, UpstreamKind::Web);
+    scenario.readers = vec![User::ALL.to_vec()];
+    let file = Resource::new("/c{run}/image", "image", 0);
+    scenario.resources.push(Resource { length: BULKY_BYTES, cache_control: "max-age=600", ..file });
+    let visit = |node| Step::Visit(Visit::plain(User::Anonymous, 0, node));
+    let purge = |soft| Step::Purge { scope: PurgeScope::Url(0), soft };
+    scenario.steps = vec![visit(1), Step::Wait, purge(true), visit(0), Step::Wait, visit(1)];
+    scenario.steps.extend([Step::Change(UpstreamChange::Overwrite(0)), purge(true)]);
+    scenario.steps.extend([visit(0), visit(1)]);
+    scenario
+}
+
 /// The seed's scenario with its large resources made bulky; `None` if it has none.
 fn generate_with_loan(seed: u64) -> Option<Scenario> {
     let mut scenario = generate_scenario(seed);
@@ -59,12 +75,12 @@ fn generate_with_loan(seed: u64) -> Option<Scenario> {
     Some(scenario)
 }
 
-/// Panics if a scenario has a violation, or if no response came from a loan.
+/// Panics if a scenario has a violation, or if no response came from one kind of loan.
 pub(crate) async fn run_with_loans(cluster: &ModelCluster) {
     let count = crate::select_seeds().count().div_ceil(SEEDS_PER_SCENARIO);
     let generated = crate::select_seeds().filter_map(generate_with_loan).take(count);
-    let mut loans = 0;
-    for scenario in std::iter::once(build_purged_files()).chain(generated) {
+    let mut loans = LOAN_STATUSES.map(|status| (status, 0));
+    for scenario in [build_purged_files(), build_validated_file()].into_iter().chain(generated) {
         let mut history = run_batch(cluster, vec![scenario.clone()]).await.remove(0);
         if judge_history(&history).first().is_some_and(|violation| violation.needs_repeat) {
             history = run_batch(cluster, vec![scenario.clone()]).await.remove(0);
@@ -74,9 +90,13 @@ pub(crate) async fn run_with_loans(cluster: &ModelCluster) {
             let rule = violation.rule;
             panic!("seed {seed} fails with loans: {rule}\n  {}\n{history}", violation.detail);
         }
-        let clients = history.events.clients.iter();
-        loans += clients.filter(|it| it.response.reports("fwd=uri-miss; detail=peer")).count();
+        for (status, count) in &mut loans {
+            let clients = history.events.clients.iter();
+            *count += clients.filter(|it| it.response.reports(status)).count();
+        }
     }
-    println!("{loans} responses from loans");
-    assert!(loans > 0, "node 0 has read no object as a loan");
+    for (status, count) in loans {
+        println!("{count} responses from loans with {status}");
+        assert!(count > 0, "node 0 has read no object as a loan with {status}");
+    }
 }

@@ -13,6 +13,7 @@ use crate::common::{
 /// Fits into a store, but leaves no spare room. Socket buffers hold less than half of it.
 const BULKY_BYTES: usize = 32_000_000;
 const BULKY: &str = "/bulky";
+const BRIDGES_OUTAGES: &str = "max-age=3600, stale-if-error=600";
 const DEADLINE: Duration = Duration::from_secs(30);
 
 struct BulkyFixture {
@@ -28,10 +29,10 @@ struct BulkyFixture {
 impl BulkyFixture {
     /// Starts three nodes that all have clients. Only node 0 holds [`BULKY`].
     fn start() -> Self {
-        Self::with_headers(3600, "")
+        Self::with_headers(BRIDGES_OUTAGES, "")
     }
 
-    fn with_headers(seconds: u64, etag_prefix: &'static str) -> Self {
+    fn with_headers(cache_control: &'static str, etag_prefix: &'static str) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let body = Arc::new(generate_bytes(1, BULKY_BYTES));
         let is_replaced = Arc::<AtomicBool>::default();
@@ -45,8 +46,7 @@ impl BulkyFixture {
             }
             let version = usize::from(replaced.load(Ordering::Relaxed));
             let etag = format!("{etag_prefix}\"{version}\"");
-            let lines =
-                format!("Cache-Control: max-age={seconds}, stale-if-error=600\r\nETag: {etag}\r\n");
+            let lines = format!("Cache-Control: {cache_control}\r\nETag: {etag}\r\n");
             if request.header("if-none-match").eq_ignore_ascii_case(&etag) {
                 return answer(request, out, 304, &lines, b"");
             }
@@ -186,17 +186,56 @@ fn a_recall_breaks_no_download_of_a_replaced_object() {
 
 #[test]
 fn a_reader_of_a_bulky_object_validates_the_holders_stale_copy() {
-    const LIFETIME_S: u64 = 20;
     let _turn = wide_turn();
-    let fixture = BulkyFixture::with_headers(LIFETIME_S, "W/");
+    let fixture = BulkyFixture::with_headers("max-age=20, stale-if-error=600", "W/");
     let assert_status = |wanted: &str| {
         let reply = fixture.cluster.edge(1).get(BULKY).unwrap();
         let status = reply.head.header("cache-status");
         assert!(status.contains(wanted) && reply.body == *fixture.body, "{status}");
     };
     assert_status("fwd=uri-miss; detail=peer");
-    std::thread::sleep(Duration::from_secs(LIFETIME_S));
+    std::thread::sleep(Duration::from_secs(20));
     assert_status("fwd-status=304");
+}
+
+#[test]
+fn a_reader_validates_a_bulky_object_without_storing_it() {
+    let _turn = wide_turn();
+    let fixture = BulkyFixture::with_headers("max-age=3600", "");
+    let requests = fixture.origin.requests();
+    fixture.purge_softly();
+    let reply = fixture.cluster.edge(1).get(BULKY).unwrap();
+    let status = reply.head.header("cache-status");
+    assert!(status.contains("fwd-status=304") && reply.body == *fixture.body, "{status}");
+    assert!(!fixture.stores_bulky(1));
+
+    // The validation outlives the node that has made it.
+    until("the validation is published", DEADLINE, || {
+        (fixture.cluster.metric("super-0", "shoal_index_leases") == 0.0).then_some(())
+    });
+    fixture.cluster.kill("node-1");
+    for node in [2, 0] {
+        fixture.download(node, || {});
+    }
+    assert_eq!(fixture.origin.requests(), requests + 1);
+}
+
+#[test]
+fn a_failed_validation_of_a_bulky_object_costs_one_request() {
+    let _turn = wide_turn();
+    let fixture = BulkyFixture::with_headers("max-age=3600", "");
+    let requests = fixture.origin.requests();
+    fixture.purge_softly();
+    fixture.is_replaced.store(true, Ordering::Relaxed);
+    assert!(fixture.cluster.edge(1).get(BULKY).unwrap().body == fixture.body[1..]);
+    assert_eq!(fixture.origin.requests(), requests + 1);
+
+    until("the fill is published", DEADLINE, || {
+        (fixture.cluster.metric("super-0", "shoal_index_leases") == 0.0).then_some(())
+    });
+    fixture.purge_softly();
+    fixture.is_failing.store(true, Ordering::Relaxed);
+    assert_eq!(fixture.cluster.edge(2).get(BULKY).unwrap().head.status, 503);
 }
 
 #[test]
@@ -268,7 +307,7 @@ fn a_new_version_replaces_incomplete_copies_with_one_fill() {
 #[test]
 fn readers_use_a_copy_with_a_weak_validator_after_a_soft_purge() {
     let _turn = wide_turn();
-    let fixture = BulkyFixture::with_headers(3600, "W/");
+    let fixture = BulkyFixture::with_headers(BRIDGES_OUTAGES, "W/");
     for node in [1, 2] {
         fixture.download(node, || {});
     }

@@ -31,6 +31,7 @@ use crate::request::credentials::hash_waiting_user;
 use crate::request::error::{FetchError, Result};
 use crate::request::want::Lookup;
 use crate::response::found::{FoundObject, LookupResult};
+use crate::sources::fill_body::BodyEnd;
 
 /// The next step of a flight.
 #[must_use]
@@ -48,7 +49,7 @@ pub(crate) enum FlightStep {
     /// Fetch the rest from the origin for the current readers, because the disk rejects writes.
     FetchRest(Arc<Live>),
     /// Store and publish an object whose body from the origin has ended at this offset, or failed.
-    Store(Arc<Live>, Result<u64, String>),
+    Store(Arc<Live>, BodyEnd),
     /// Find another source: this one could not help.
     NextSource,
     /// End the flight.

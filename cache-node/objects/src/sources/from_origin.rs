@@ -119,13 +119,7 @@ impl OriginFill<'_> {
                 extra.insert(name, condition.clone());
             }
         }
-        let lease_position = self.job.lease.map_or(0, |lease| lease.fence_position);
-        self.job.request.needs_new_connection =
-            lease_position > self.job.engine.directory.fence_position();
-        let answer = self.job.fetch_for_fill(extra).await?;
-        // Only later fences cover the response: every fence known to this node or to the lease's
-        // grantor predates the origin request.
-        Ok(ClassifiedResponse { position: answer.position.max(lease_position), ..answer })
+        self.job.fetch_under_lease(extra).await
     }
 
     async fn fill_from_start(&mut self) -> FlightStep {
@@ -284,6 +278,21 @@ impl OriginFill<'_> {
         }
         engine.store.note_fill(length);
         engine.store.begin(head).await
+    }
+}
+
+impl FlightJob {
+    /// Sends a request whose response may be published under the flight's lease.
+    pub(super) async fn fetch_under_lease(
+        &mut self,
+        extra: HeaderMap,
+    ) -> Result<ClassifiedResponse> {
+        let lease_position = self.lease.map_or(0, |lease| lease.fence_position);
+        self.request.needs_new_connection = lease_position > self.engine.directory.fence_position();
+        let answer = self.fetch_for_fill(extra).await?;
+        // Only later fences cover the response: every fence known to this node or to the lease's
+        // grantor predates the origin request.
+        Ok(ClassifiedResponse { position: answer.position.max(lease_position), ..answer })
     }
 }
 

@@ -11,52 +11,19 @@ use shoal_http::caching::parts;
 use shoal_proto::limits::{INLINE_BODY_BYTES_MAX, SMALL_OBJECT_BYTES_MAX};
 use shoal_proto::{ChunkHash, Manifest, NodeId, ObjectHead, ObjectId};
 use shoal_store::{StoreError, StoredObject};
-use shoal_swarm::{GatherError, Live, LiveEnd, Loan};
+use shoal_swarm::{GatherError, Live, LiveEnd};
 use shoal_tier::directory::AcquireOutcome;
 
+use super::loans::request_loan;
 use super::receive::{continue_or_begin, handle_gather_error};
 use crate::copies::is_sent_inline;
-use crate::engine::Engine;
 use crate::flights::end::FlightEnd;
 use crate::flights::flight::FlightOutcome;
 use crate::flights::holders::ObjectHolders;
 use crate::flights::job::{FlightJob, FlightPurpose, FlightStep};
 use crate::gate::commit::{CommitError, NewObject};
-use crate::gate::verdict::CopyVerdict;
-use crate::request::attempt::Attempt;
 use crate::request::want::Lookup;
 use crate::response::found::FoundObject;
-use crate::search::OPTIONAL_MANIFEST_WAIT;
-
-/// The lender must be in this zone, so that the object enters the zone once.
-async fn request_loan(
-    engine: &Arc<Engine>,
-    manifest: &Arc<Manifest>,
-    holders: &ObjectHolders,
-) -> Option<Loan> {
-    // All readers choose the same holder, so that the holder can detect high demand.
-    let zone = engine.gatherer.zone();
-    let holder = holders.nodes.iter().filter(|it| it.zone == zone).min_by_key(|it| it.id)?;
-    Loan::request(&engine.peers, holder, Arc::clone(manifest)).await.ok()
-}
-
-/// Finds the fresh object that this node would have stored if it were not bulky, for a request that
-/// starts no download.
-pub(crate) async fn find_lent(engine: &Arc<Engine>, request: &Attempt) -> Option<FoundObject> {
-    if request.avoid.is_some() || !engine.store.has_read_bulky(&request.key) {
-        return None;
-    }
-    let search = engine.search.find_peer_manifest(&request.site, request.key);
-    let (manifest, indexed, holders, checked_position) =
-        tokio::time::timeout(OPTIONAL_MANIFEST_WAIT, search).await.ok()??;
-    let loan = request_loan(engine, &Arc::new(manifest), &holders).await?;
-    let head = loan.manifest.head();
-    let may_serve = engine.gate.collect_facts_for(request, head).judge_now() == CopyVerdict::Serve
-        && clock::unix_ms() < indexed.fresh_until_ms
-        && parts::total(head).is_none()
-        && engine.directory.admits(head, checked_position);
-    may_serve.then(|| FoundObject::lent(loan))
-}
 
 /// How a flight handles slow holders.
 #[derive(Default)]
@@ -165,7 +132,10 @@ impl<'a> PeerPull<'a> {
             }
         }
         let manifest = Arc::new(manifest);
-        if let Some(loan) = self.request_loan(&manifest, &holders).await {
+        if !self.state.is_hidden()
+            && self.job.should_read_unstored(&manifest)
+            && let Some(loan) = request_loan(&self.job.engine, &manifest, &holders).await
+        {
             return FlightEnd::found(FoundObject::lent(loan)).into_step();
         }
         self.pull_body(manifest, body, holders).await
@@ -207,29 +177,6 @@ impl<'a> PeerPull<'a> {
             }
             Err(error) => handle_gather_error(self.job, error),
         }
-    }
-
-    /// Requests the loan of an object that should stay off this disk.
-    async fn request_loan(
-        &self,
-        manifest: &Arc<Manifest>,
-        holders: &ObjectHolders,
-    ) -> Option<Loan> {
-        let is_plain_download = self.job.reads_through()
-            && self.job.serves_client()
-            && self.job.request.may_fill()
-            && self.job.live.is_none()
-            && !self.state.is_hidden();
-        // An older version on this disk must be replaced.
-        let store = &self.job.engine.store;
-        let is_owner = || self.job.engine.search.find_other_owner(&self.job.key()).is_none();
-        if !is_plain_download
-            || store.locate(&self.job.key()).is_some()
-            || !store.should_read_unstored(self.job.key(), manifest.length(), is_owner())
-        {
-            return None;
-        }
-        request_loan(&self.job.engine, manifest, holders).await
     }
 
     /// Marks a pulled copy before the next search for duplicates: the client's next download needs room

@@ -8,6 +8,7 @@
 //! | `from_store` | objects on this node, including variants and stale ones |
 //! | `from_owner` | small objects on the node that their key names |
 //! | `from_peers` | whole objects on other nodes |
+//! | `loans` | large objects on other nodes that stay off this disk |
 //! | `home_nodes` | finds copies on other nodes while no super-node answers |
 //! | `follow_fill` | fills that run on other nodes |
 //! | `followed_bytes` | the chunks and pieces of a small object that another node fills |
@@ -49,6 +50,7 @@ pub(super) mod guesses;
 mod guest_fill;
 mod home_nodes;
 pub(super) mod individual;
+pub(super) mod loans;
 pub(super) mod own_url;
 pub(super) mod parts;
 pub(super) mod purge_duties;

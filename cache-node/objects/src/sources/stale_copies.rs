@@ -7,7 +7,8 @@
 //!   flight validates it afterwards, so that this node replaces nothing that it is still reading.
 //! - Otherwise the flight *adopts* the copy: it stores the manifest, and the body only if that came in
 //!   the same message. If the origin confirms the copy or fails, the other chunks come from the holders
-//!   as they are read. A changed object thus costs no transfer of its old version.
+//!   as they are read. A changed object thus costs no transfer of its old version. A full node may take a
+//!   [loan](super::loans) instead.
 //!
 //! After a `304` the holders get the new manifest, which would otherwise be lost with this node's copy.
 //!
@@ -22,7 +23,7 @@ use shoal_base::heap::on_heap;
 use shoal_base::metrics::ResponseSource;
 use shoal_http::caching::serve::{OriginFailure, is_within_error_window};
 use shoal_proto::wire::v1::follow_failed::Reason;
-use shoal_proto::{Manifest, ObjectHead, Refresh};
+use shoal_proto::{Manifest, NodeId, ObjectHead, Refresh};
 use shoal_store::StoredObject;
 use shoal_swarm::InlineBody;
 use shoal_tier::directory::{GrantedLease, StaleHint};
@@ -194,18 +195,18 @@ impl FlightJob {
         self.engine.directory.release(self.key(), lease, 0).await;
     }
 
-    /// Sends a validated manifest to the holders of the adopted copy, and to the owner of a large object.
-    /// The owner of a small one gets it when it is published.
-    pub(super) async fn renew_holders(&self, stored: &StoredObject) {
+    /// The position up to which no fence covers a validated object, if other nodes may serve it.
+    pub(super) fn vouch_for_renewed(&self, head: &ObjectHead) -> Option<u64> {
+        let checked_position = self.engine.directory.fences(|it| it.vouch_for(&head.into()));
+        checked_position.filter(|_| self.engine.gate.is_current(head))
+    }
+
+    /// Sends a validated manifest to the holders of the stale copy, and to the owner of a large object.
+    /// The owner of a small one gets it when it is published, and a `lender` has it already.
+    pub(super) async fn renew_holders(&self, manifest: &Arc<Manifest>, lender: Option<NodeId>) {
         let engine = &self.engine;
-        let head = stored.manifest().head();
-        let Some(checked_position) = engine.directory.fences(|it| it.vouch_for(&head.into()))
-        else {
-            return;
-        };
-        if !engine.gate.is_current(head) {
-            return;
-        }
+        let head = manifest.head();
+        let Some(checked_position) = self.vouch_for_renewed(head) else { return };
         let mut nodes = self.stale_holders.clone();
         if let Some(owner) = engine.search.find_other_owner(&head.key) {
             nodes.retain(|node| node.id != owner.id);
@@ -213,13 +214,10 @@ impl FlightJob {
                 nodes.push(owner);
             }
         }
+        nodes.retain(|node| Some(node.id) != lender);
         let mut calls = Vec::new();
         for node in &nodes {
-            calls.push(engine.exchange.renew(
-                node,
-                Arc::clone(stored.manifest()),
-                checked_position,
-            ));
+            calls.push(engine.exchange.renew(node, Arc::clone(manifest), checked_position));
         }
         join_all(calls).await;
     }
@@ -268,9 +266,16 @@ impl PeerPull<'_> {
             self.job.checked_position = checked_position;
             return Some(on_heap(|| self.pull_stale(manifest, holders)).await);
         }
+        self.job.stale_holders = holders.nodes.iter().take(RENEWED_HOLDERS_MAX).cloned().collect();
+        if usage == StaleUse::Adopt
+            && let Some(lease) = lease
+            && let Some(end) =
+                on_heap(|| self.job.validate_unstored(&manifest, &holders, lease)).await
+        {
+            return Some(end);
+        }
         let stored = self.job.adopt(&manifest, body, checked_position).await?;
         self.mark_if_duplicate(&holders);
-        self.job.stale_holders = holders.nodes.into_iter().take(RENEWED_HOLDERS_MAX).collect();
         let end = self.job.use_adopted(stored, usage)?;
         self.job.forgo_fill(lease).await;
         Some(end)

@@ -88,7 +88,7 @@ impl<'a> ObjectPublisher<'a> {
     }
 
     /// Like [`ObjectPublisher::publish`], for an object that `holder` may have stored instead of this node.
-    async fn publish_for(&self, holder: Option<NodeId>, manifest: &Manifest) {
+    pub(super) async fn publish_for(&self, holder: Option<NodeId>, manifest: &Manifest) {
         for _ in 0..PUBLISH_TRIES {
             let published =
                 self.engine.directory.publish_with(holder, self.lease, manifest, self.may_batch);

@@ -56,6 +56,14 @@ enum Validity {
     Assumed,
 }
 
+/// Why a `304` does not renew an object.
+pub(super) enum NotRenewed {
+    /// It is about another version.
+    OtherVersion,
+    /// Its headers forbid storing the object.
+    NotStorable(NotStorable),
+}
+
 impl Validity {
     fn is_origin_failure(&self) -> bool {
         match self {
@@ -370,21 +378,32 @@ impl FlightJob {
         }
     }
 
+    /// The manifest of an object after a `304`.
+    pub(super) fn renew_manifest(
+        &self,
+        manifest: &Manifest,
+        answer: &ClassifiedResponse,
+    ) -> Result<Manifest, NotRenewed> {
+        let head = manifest.head();
+        let headers = self.request.merge_update(head, answer).ok_or(NotRenewed::OtherVersion)?;
+        self.request.may_store_renewed(head, &headers, answer).map_err(NotRenewed::NotStorable)?;
+        Ok(manifest.refreshed(self.refresh(head, headers, answer)))
+    }
+
     /// Updates the stored object, which the origin has confirmed, with the headers and freshness of
     /// the `304`.
     pub(crate) async fn refresh_stale(&mut self, classified: ClassifiedResponse) -> FlightStep {
         let Some(stale) = self.stale.take() else { return FlightStep::NextSource };
-        let manifest = stale.manifest();
-        let head = manifest.head();
-        let headers = self.request.merge_update(head, &classified);
-        let Some(headers) = headers else {
-            return self.continue_without_stale(&stale, "the origin validated another version");
+        let manifest = match self.renew_manifest(stale.manifest(), &classified) {
+            Ok(manifest) => manifest,
+            Err(NotRenewed::OtherVersion) => {
+                return self.continue_without_stale(&stale, "the origin validated another version");
+            }
+            Err(NotRenewed::NotStorable(reason)) => {
+                tracing::debug!(%reason, "a response was confirmed for one request");
+                return on_heap(|| self.confirm_once(stale, classified)).await;
+            }
         };
-        if let Err(reason) = self.request.may_store_renewed(head, &headers, &classified) {
-            tracing::debug!(%reason, "a response was confirmed for one request");
-            return on_heap(|| self.confirm_once(stale, classified)).await;
-        }
-        let manifest = manifest.refreshed(self.refresh(head, headers, &classified));
         match self.engine.gate.commit(NewObject::Renewed(&manifest, &stale), 0).await {
             Ok(stored) => {
                 if let Some(lease) = self.lease {
@@ -394,7 +413,7 @@ impl FlightJob {
                 self.land(self.share_renewed(found, &classified));
                 let publisher = ObjectPublisher::new(self);
                 tokio::join!(
-                    on_heap(|| self.renew_holders(&stored)),
+                    on_heap(|| self.renew_holders(stored.manifest(), None)),
                     on_heap(|| publisher.place_validated(&stored))
                 );
                 if !stored.is_whole() {
@@ -426,7 +445,11 @@ impl FlightJob {
     }
 
     /// Gives all waiting requests the renewed object, and only its own client the cookies of the `304`.
-    fn share_renewed(&self, found: FoundObject, answer: &ClassifiedResponse) -> FlightEnd {
+    pub(super) fn share_renewed(
+        &self,
+        found: FoundObject,
+        answer: &ClassifiedResponse,
+    ) -> FlightEnd {
         let has_cookie = sets_personal_cookie(&self.request.site, &answer.response.headers);
         let own = if has_cookie { self.confirm_for_client(&found, answer) } else { None };
         FlightEnd::found(found).respond_with_object(own)

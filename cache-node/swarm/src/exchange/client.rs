@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use shoal_base::membership::{ClusterView, Member};
 use shoal_base::memory::MemoryBudget;
-use shoal_base::rpc::{LaneConnector, LaneEnd, OBJECT_LANE};
+use shoal_base::rpc::{LaneConnector, LaneEnd, OBJECT_LANE, ReceiveWatermark};
 use shoal_base::{clock, trace};
 use shoal_proto::limits::INLINE_BODY_BYTES_MAX;
 use shoal_proto::wire::v1::owner_client::OwnerClient;
@@ -18,8 +18,9 @@ use shoal_proto::wire::v1::{BorrowedUses, ExchangeKind, ExchangeReply, ExchangeR
 use shoal_proto::{ErrorKind, Manifest, NodeId, ObjectKey, RpcError};
 use tokio::sync::watch;
 
+use super::frame::{read_message, write_message};
 use super::server::LANE_IDLE_MAX;
-use super::{MESSAGE_BYTES_MAX, SmallObject, read_message, write_message};
+use super::{MESSAGE_BYTES_MAX, SmallObject};
 use crate::limits::{OBJECT_LANES, OBJECT_LANES_PER_MEMBER, ObjectLaneCounts, has_fixed_limits};
 use crate::skew::Skew;
 use crate::{MessageMemory, Peers};
@@ -154,16 +155,23 @@ impl ExchangeClient {
         Ok(reply.is_stored)
     }
 
-    /// Offers the new manifest of an object of any length. A node that misses it fetches it later.
-    pub async fn renew(&self, node: &Member, manifest: Arc<Manifest>, checked_position: u64) {
+    /// Offers the new manifest of an object of any length; returns whether the node has it on disk now.
+    /// A node that misses it fetches it later.
+    pub async fn renew(
+        &self,
+        node: &Member,
+        manifest: Arc<Manifest>,
+        checked_position: u64,
+    ) -> bool {
         // Release 0.3 takes the manifest of a large object for corrupt data.
         let has_same_version =
             self.view.borrow().member(self.me).is_some_and(|me| me.version == node.version);
-        if has_same_version && manifest.chunk_count() <= RENEWED_CHUNKS_MAX {
-            let memory = MessageMemory::default();
-            let object = SmallObject { manifest, chunks: Vec::new(), checked_position, memory };
-            drop(self.store(node, object, ExchangeKind::Copy).await);
+        if !has_same_version || manifest.chunk_count() > RENEWED_CHUNKS_MAX {
+            return false;
         }
+        let memory = MessageMemory::default();
+        let object = SmallObject { manifest, chunks: Vec::new(), checked_position, memory };
+        self.store(node, object, ExchangeKind::Copy).await == Ok(true)
     }
 
     /// Reports the uses of borrowed objects; returns for each whether the node still has it.
@@ -200,14 +208,14 @@ impl ExchangeClient {
     async fn call(
         &self,
         node: &Member,
-        request: ExchangeRequest,
+        mut request: ExchangeRequest,
         deadline: Duration,
     ) -> Result<ExchangeReply, RpcError> {
         if !self.is_available(node.id) {
             return Err(RpcError::retry("its last exchange has failed"));
         }
         let call = async {
-            match self.call_on_lane(node, &request).await? {
+            match self.call_on_lane(node, &mut request).await? {
                 Some(reply) => Ok(reply),
                 None => Box::pin(self.call_by_grpc(node, request)).await,
             }
@@ -232,7 +240,7 @@ impl ExchangeClient {
     async fn call_on_lane(
         &self,
         node: &Member,
-        request: &ExchangeRequest,
+        request: &mut ExchangeRequest,
     ) -> Result<Option<ExchangeReply>, RpcError> {
         // Only gRPC carries the context of a trace.
         let is_traced = trace::current().is_some_and(|trace| trace.is_recorded());
@@ -253,7 +261,8 @@ impl ExchangeClient {
         };
         let exchange = async {
             write_message(&mut lane.end, request).await?;
-            read_message(&mut lane.end).await
+            let watermark = ReceiveWatermark::new(&lane.end);
+            read_message(&mut lane.end, Some(&watermark)).await
         };
         // The node may have restarted since the lane was used, and every call may be repeated.
         let reply = exchange.await.ok();

@@ -1,28 +1,26 @@
 //! Moves a small object between two nodes in one message, with head and body. A node reads it from its
 //! key's owner, or stores it there.
 //!
-//! A call has a lane of its own while it runs, in the caller's task. On such a lane, each message has a
-//! four-byte big-endian length prefix. Without a free lane, or without TLS, the call uses gRPC. That passes
-//! through further tasks, and makes a read cost about twice the CPU time.
+//! A call has a lane of its own while it runs, in the caller's task. Without a free lane, or without TLS,
+//! the call uses gRPC. That passes through further tasks, and makes a read cost about twice the CPU time.
 //!
 //! | file | purpose |
 //! |---|---|
-//! | `mod` | the object and its messages |
+//! | `mod` | the object |
+//! | `frame` | messages on a lane |
 //! | `client` | the calling side |
 //! | `server` | the called side |
 
 mod client;
+mod frame;
 mod server;
 
-use std::io;
 use std::sync::Arc;
 
-use bytes::{BufMut, Bytes, BytesMut};
-use prost::Message;
+use bytes::Bytes;
 use shoal_proto::limits::SMALL_OBJECT_BYTES_MAX;
 use shoal_proto::wire::v1;
 use shoal_proto::{ChunkHash, ErrorKind, Manifest, ObjectKey, RpcError};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 pub use client::ExchangeClient;
 pub use server::{ExchangeService, ObjectOwner};
@@ -88,35 +86,6 @@ impl SmallObject {
     }
 }
 
-async fn write_message(
-    lane: &mut (impl AsyncWrite + Unpin),
-    message: &impl Message,
-) -> io::Result<()> {
-    let length = message.encoded_len();
-    let mut frame = Vec::with_capacity(size_of::<u32>() + length);
-    frame.put_u32(length as u32);
-    message.encode(&mut frame)?;
-    lane.write_all(&frame).await?;
-    lane.flush().await
-}
-
-async fn read_message<M: Message + Default>(lane: &mut (impl AsyncRead + Unpin)) -> io::Result<M> {
-    let length = lane.read_u32().await? as usize;
-    if length > MESSAGE_BYTES_MAX {
-        return Err(io::Error::new(
-            io::ErrorKind::InvalidData,
-            format!("a message of {length} bytes"),
-        ));
-    }
-    let mut frame = BytesMut::with_capacity(length).limit(length);
-    while frame.has_remaining_mut() {
-        if lane.read_buf(&mut frame).await? == 0 {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
-    }
-    Ok(M::decode(frame.into_inner().freeze())?)
-}
-
 #[cfg(test)]
 mod tests {
     use shoal_proto::manifest::chunk_size_for;
@@ -154,18 +123,5 @@ mod tests {
                 SmallObject::verify(v1::SmallObject { chunks, ..build_object() }, &KEY).is_err()
             );
         }
-    }
-
-    #[tokio::test]
-    async fn a_truncated_or_oversized_message_is_an_error() {
-        let object = build_object();
-        let mut frame = Vec::new();
-        write_message(&mut frame, &object).await.unwrap();
-        let read = async |mut bytes: &[u8]| {
-            read_message::<v1::SmallObject>(&mut bytes).await.map_err(|it| it.kind())
-        };
-        assert_eq!(read(&frame).await, Ok(object));
-        assert_eq!(read(&frame[..frame.len() - 1]).await, Err(io::ErrorKind::UnexpectedEof));
-        assert_eq!(read(&[0xff; 4]).await, Err(io::ErrorKind::InvalidData));
     }
 }

@@ -19,7 +19,8 @@ use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
-use super::{MESSAGE_BYTES_MAX, SmallObject, read_message, write_message};
+use super::frame::{read_message, write_message};
+use super::{MESSAGE_BYTES_MAX, SmallObject};
 use crate::limits::{EXCHANGE_CALLS, INCOMING_CHUNK_LANES, INCOMING_OBJECT_LANES};
 use crate::skew::Skew;
 use crate::slots::{PendingSlots, SlotHoldingService};
@@ -142,10 +143,10 @@ impl ExchangeService {
 
     async fn answer_next(&self, lane: &mut Lane) -> io::Result<()> {
         let mut held = MessageMemory::default();
-        let reply = self.answer(read_message(&mut lane.stream).await?, &mut held).await;
-        let reply =
+        let reply = self.answer(read_message(&mut lane.stream, None).await?, &mut held).await;
+        let mut reply =
             reply.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error.message))?;
-        write_message(&mut lane.stream, &reply).await
+        write_message(&mut lane.stream, &mut reply).await
     }
 
     async fn serve_lane(self, mut lane: Lane) {
