@@ -1,7 +1,8 @@
 //! Marks *duplicates* in a store that is filling up: objects that a node of higher rank also holds. The
 //! store evicts cold duplicates first, so a full cluster keeps one copy of cold content.
 //!
-//! The index is queried only for objects that this node does not own, which are few in a full cluster.
+//! The index is queried only for objects that this node does not own. In a full cluster, most of those
+//! are large, so there are few.
 //!
 //! Invariant: a copy stops being a duplicate as soon as its other holder is down, drains, or no longer
 //! outranks this node.

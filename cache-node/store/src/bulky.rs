@@ -5,8 +5,12 @@
 //! such objects recently. A reader stores it at its third read in a row. Without these rules, the
 //! benchmark with image layers fetches 25 to 33 % more bytes from the origin.
 //!
-//! A full store also leaves out the first read of any other large object that it does not own. Unless
-//! it is read again soon, such a copy would be the next one to be evicted.
+//! A full store also leaves out the first read of any other large object. Unless it is read again soon,
+//! such a copy would be the next one to be evicted.
+//!
+//! Moving a fill to its owner only evens out the disks, since nodes find large objects through the index.
+//! So an owner declines as many bytes as it has filled for other owners. With even traffic, few objects
+//! move. A node with few clients, or with a large disk, still gets its share.
 
 use shoal_proto::ObjectKey;
 use shoal_proto::limits::SMALL_OBJECT_BYTES_MAX;
@@ -22,6 +26,8 @@ const COUNTED_KEYS_MAX: usize = 4_096;
 /// Number of copies that a node declines after it has filled a bulky object. It then takes copies
 /// again, so that the disks of nodes without clients are used too.
 const DECLINES_PER_FILL: u32 = 8;
+/// A node declines at most this fraction of its budget after its last fill.
+const FOREIGN_BYTES_DIVISOR: u64 = 8;
 
 impl Store {
     /// An unused duplicate becomes cold after the store has written this many bytes. Objects above this
@@ -30,15 +36,19 @@ impl Store {
         (self.shared.budget.limit() / COLD_AFTER_DIVISOR).max(SMALL_OBJECT_BYTES_MAX)
     }
 
+    fn is_large_without_room(&self, length: u64) -> bool {
+        length > SMALL_OBJECT_BYTES_MAX && !self.has_spare_room(length)
+    }
+
     fn is_bulky(&self, length: u64) -> bool {
         length > self.bulky_above_bytes() && !self.has_spare_room(length)
     }
 
     /// Counts a read of another node's object, and returns whether it should stay off this disk.
-    pub fn should_read_unstored(&self, key: ObjectKey, length: u64, is_owner: bool) -> bool {
+    pub fn should_read_unstored(&self, key: ObjectKey, length: u64) -> bool {
         let reads_max = if self.is_bulky(length) {
             UNSTORED_BULKY_READS_MAX
-        } else if length > SMALL_OBJECT_BYTES_MAX && !is_owner && !self.has_spare_room(length) {
+        } else if self.is_large_without_room(length) {
             UNSTORED_READS_MAX
         } else {
             return false;
@@ -77,17 +87,26 @@ impl Store {
         lock(&self.shared.bulky).reads.contains_key(key)
     }
 
-    /// Records that this node fetches an object from the origin.
-    pub fn note_fill(&self, length: u64) {
+    /// Records that this node fetches an object from the origin. `is_owner` tells whether it owns the key.
+    pub fn note_fill(&self, length: u64, is_owner: impl FnOnce() -> bool) {
         if length > self.bulky_above_bytes() {
             lock(&self.shared.bulky).declines_left = DECLINES_PER_FILL;
+        } else if self.is_large_without_room(length) && !is_owner() {
+            let bytes_max = self.shared.budget.limit() / FOREIGN_BYTES_DIVISOR;
+            let mut history = lock(&self.shared.bulky);
+            history.foreign_bytes = (history.foreign_bytes + length).min(bytes_max);
         }
     }
 
     /// Counts an offered copy of another node's fill, and returns whether to decline it.
     pub fn should_decline_copy(&self, length: u64) -> bool {
-        if !self.is_bulky(length) {
+        if !self.is_large_without_room(length) {
             return false;
+        }
+        if !self.is_bulky(length) {
+            let mut history = lock(&self.shared.bulky);
+            let rest = history.foreign_bytes.checked_sub(length);
+            return rest.inspect(|rest| history.foreign_bytes = *rest).is_some();
         }
         let mut history = lock(&self.shared.bulky);
         let declines = history.declines_left > 0;

@@ -30,7 +30,7 @@ pub(super) const LOSSES_MAX: usize = 4096;
 /// The damaged chunks of protected objects, by key and file. No set is empty.
 pub(super) type DamagedChunks = Mutex<BTreeMap<(ObjectKey, FileId), BTreeSet<u32>>>;
 
-/// Recent reads and fills of bulky objects.
+/// Recent reads and fills of large objects.
 #[derive(Debug, Default)]
 pub(super) struct BulkyHistory {
     pub(super) reads: HashMap<ObjectKey, u8>,
@@ -39,6 +39,8 @@ pub(super) struct BulkyHistory {
     /// The value of [`Store::written_bytes`] at which the read counts are reset.
     pub(super) reads_expire_at_bytes: u64,
     pub(super) declines_left: u32,
+    /// Bytes of large objects that this node has filled for other owners, less those that it has declined.
+    pub(super) foreign_bytes: u64,
 }
 
 /// The local store.

@@ -376,7 +376,7 @@ impl Peer for PeerService {
         let priority = read_priority(&request);
         let length = request.filled_bytes;
         let mut room = if held { None } else { self.room.promise(length, priority).await };
-        // A bulky fill may stay where it is, but the last copy of a draining node cannot.
+        // A large fill may stay where it is, but the last copy of a draining node cannot.
         if room.is_some()
             && priority != Priority::EvictDuplicates
             && self.store.should_decline_copy(length)

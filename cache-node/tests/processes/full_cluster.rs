@@ -129,6 +129,28 @@ fn large_objects_that_fit_once_stay() {
 }
 
 #[test]
+fn large_fills_move_to_their_owners_only_to_even_out_the_disks() {
+    const BYTES: usize = 1_100_000;
+    let _turn = wide_turn();
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
+    let cluster = start(&folder, &origin, "36MiB");
+    let sum = |metric| sum_metric(&cluster, &["node-0", "node-1", "node-2"], metric);
+    // Each length names other objects.
+    let count_moves = |nodes: &[usize], objects| {
+        let before = sum("shoal_peer_copies_taken_total");
+        count_misses(&cluster, &origin, nodes, objects);
+        sum("shoal_peer_copies_taken_total") - before
+    };
+    count_moves(&[0, 1, 2], (120, BYTES));
+    // Two thirds of the fills belong to another node.
+    let moves = count_moves(&[0, 1, 2], (90, BYTES + 1));
+    assert!(moves <= 30.0, "{moves} of 90 fills have moved, although all nodes have clients");
+    let moves = count_moves(&[0], (90, BYTES + 2));
+    assert!(moves >= 35.0, "only {moves} of 90 fills have left the node that has all clients");
+}
+
+#[test]
 fn a_full_node_stores_a_large_object_of_a_peer_only_at_its_second_read() {
     // Too large to be borrowed, and too small to be bulky.
     const BYTES: usize = 1_100_000;
@@ -154,7 +176,7 @@ fn a_full_node_stores_a_large_object_of_a_peer_only_at_its_second_read() {
             received_bytes,
         ]
     };
-    // An owner stores its objects, so this looks for one that node-0 owns.
+    // An owner may take a copy of the fill, so this looks for an object that stays on node-0.
     let is_stored_late = |number: usize| {
         let path = format!("/o/{BYTES}/{number}");
         let [stored, evicted, received] = count_work();

@@ -276,7 +276,7 @@ impl OriginFill<'_> {
         {
             return engine.store.begin_borrowed(head);
         }
-        engine.store.note_fill(length);
+        engine.store.note_fill(length, || engine.search.find_other_owner(&head.key).is_none());
         engine.store.begin(head).await
     }
 }

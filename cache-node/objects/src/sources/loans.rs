@@ -74,14 +74,13 @@ impl FlightJob {
     /// Counts a read of another node's object, and returns whether it should stay off this disk.
     pub(super) fn should_read_unstored(&self, manifest: &Manifest) -> bool {
         let store = &self.engine.store;
-        let is_owner = || self.engine.search.find_other_owner(&self.key()).is_none();
         self.reads_through()
             && self.serves_client()
             && self.request.may_fill()
             && self.live.is_none()
             // An older version on this disk must be replaced.
             && store.locate(&self.key()).is_none()
-            && store.should_read_unstored(self.key(), manifest.length(), is_owner())
+            && store.should_read_unstored(self.key(), manifest.length())
     }
 
     /// Validates the stale object of `holders`, if it should stay off this disk. Returns the flight's end,
