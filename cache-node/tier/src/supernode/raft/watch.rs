@@ -166,6 +166,25 @@ mod tests {
     use super::*;
 
     #[test]
+    fn watchers_are_woken_for_roles_and_failures_but_not_for_progress() {
+        let known = TierState::default();
+        let ids = || BTreeSet::from([NodeId(1)]);
+        let changes = [
+            TierState { leader: Some(NodeId(1)), ..known.clone() },
+            TierState { term: 1, ..known.clone() },
+            TierState { failed: Some("no disk".to_owned()), ..known.clone() },
+            TierState { voters: ids(), ..known.clone() },
+            TierState { learners: ids(), ..known.clone() },
+            TierState { held_back: ids(), ..known.clone() },
+        ];
+        for changed in changes {
+            assert!(!changed.has_same_roles(&known), "{changed:?}");
+        }
+        let quorum_acked = Some(clock::monotonic());
+        assert!(TierState { applied: 9, quorum_acked, ..known.clone() }.has_same_roles(&known));
+    }
+
+    #[test]
     fn a_sole_voter_has_a_quorum_while_it_is_the_leader() {
         let me = NodeId(1);
         let other = NodeId(2);
