@@ -22,7 +22,7 @@ const REPEAT_WITHIN_MS: u64 = 10_000;
 /// Longest text of a line, in bytes.
 const TEXT_BYTES_MAX: usize = 400;
 /// Lines from other crates are ignored. All of Shoal's crate names begin with this.
-const CRATE_PREFIX: &str = "shoal";
+pub const CRATE_PREFIX: &str = "shoal";
 
 /// A log line.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io::{self, IsTerminal};
 
 use shoal_base::{clock, events};
-use tracing_subscriber::filter::LevelFilter;
+use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer, Registry, reload};
@@ -134,7 +134,9 @@ pub(super) fn start(log: &LogConfig) -> LogLevelHandle {
         LogFormat::Human => lines.boxed(),
         LogFormat::Json => lines.json().flatten_event(true).boxed(),
     };
-    let kept = events::RecentLines { now_ms: clock::unix_ms }.with_filter(LevelFilter::INFO);
+    // With a filter for all crates, the libraries would create spans that nothing reads.
+    let ours = Targets::new().with_target(events::CRATE_PREFIX, LevelFilter::INFO);
+    let kept = events::RecentLines { now_ms: clock::unix_ms }.with_filter(ours);
     let _ = tracing_subscriber::registry().with(lines.with_filter(filter)).with(kept).try_init();
     LogLevelHandle(level)
 }
