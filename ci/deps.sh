@@ -98,6 +98,8 @@ if wants swarm; then
     need opentracker opentracker
 fi
 if wants http; then
+    need nginx nginx-light
+    need curl curl
     need wrk wrk
     need h2load nghttp2-client
     need varnishd varnish
