@@ -5,7 +5,8 @@
 # time of each step, every check that was skipped, and the reason of each failure.
 #
 # Tests with real processes mostly wait, so test programs run side by side, each on its own ports. They
-# judge how long things take, so what only computes runs at the lowest priority.
+# judge how long things take, so what only computes runs at the lowest priority. It starts as early as it
+# can and is awaited last, so that it uses the cores which the compiler and the clusters leave idle.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 . ci/env.sh
@@ -26,8 +27,12 @@ main_job=(
 simulation=supernode::sim:: long=_at_length
 
 work=$(mktemp -d)
-trap 'rm -rf "$work"' EXIT
+declare -A lanes=()
+# After a failed build, the lanes would otherwise outlive their folder.
+trap 'wait; rm -rf "$work"' EXIT
 touch "$work/failures" "$work/results"
+# Every step reports its end here at once, so that a run which is cut off shows where its time went.
+exec 3>&2
 
 # step NAME COMMAND...: prints the command's output in one piece, and notes its time and its failure.
 step() {
@@ -35,7 +40,8 @@ step() {
     shift
     log=$(mktemp "$work/log.XXXXXX")
     # A subshell, so that the time excludes background steps that end meanwhile.
-    (time "$@" >"$log" 2>&1 </dev/null) 2>"$log.time" || result=FAILED
+    (time "$@" >"$log" 2>&1 </dev/null 3>&-) 2>"$log.time" || result=FAILED
+    printf 'after %4d s: %-7s %s: %s\n' "$SECONDS" "$result" "$name" "$(<"$log.time")" >&3
     grep -a '^SKIPPED ' "$log" >>"$work/skipped" || true
     grep -a '^test result: ' "$log" >>"$work/results" || true
     if [ "$result" != ok ]; then
@@ -71,10 +77,15 @@ find_program() {
     grep -P "\t$1\$" "$work/programs" | cut -f1 || { printf 'ci/tests.sh: there are no tests %s\n' "$1" >&2 && exit 1; }
 }
 
-# Installs or builds the other programs first, so that no test waits for a compiler.
-provide_programs() {
+install_programs() {
     operator/tests/control-plane/build.sh && operator/tests/control-plane/tools.sh helm3 &&
         cache-node/tests/otel-collector/build.sh
+}
+
+# Installs or builds the other programs first, so that no test waits for a compiler.
+provide_programs() {
+    renice -n 19 -p "$BASHPID" >/dev/null
+    step programs install_programs
 }
 
 # The process test that needs a collector; a filter that matches nothing would pass.
@@ -105,10 +116,15 @@ test_gates() {
         grep -q 'compile fail ... ok' "$work/gates"
 }
 
-check_deployment() {
-    renice -n 19 -p "$BASHPID" >/dev/null
+check_packages() {
     step images deploy/images/check.sh
     step packages env PROFILE=dev BINARIES="$(realpath "${CARGO_TARGET_DIR:-target}/debug")" deploy/packages/build.sh "$work/packages"
+    step installation deploy/packages/check.sh "$work/packages"
+}
+
+# These need nothing of the build.
+check_sources() {
+    renice -n 19 -p "$BASHPID" >/dev/null
     step charts deploy/check.sh
     step "faults in charts" deploy/check-test.sh
     step dependencies ci/deny.sh licenses bans sources
@@ -141,17 +157,20 @@ test_units() {
     programs '(?!processes$)[\w-]+' --test-threads 4 --skip "$simulation" --skip "$long"
 }
 
-# run_side_by_side FUNCTION...: the first prints at once, the others when they have finished.
-run_side_by_side() {
+# start_lanes FUNCTION...: runs each in the background.
+start_lanes() {
     local lane
-    local -A jobs
-    for lane in "${@:2}"; do
+    for lane; do
         "$lane" >"$work/$lane" &
-        jobs[$lane]=$!
+        lanes[$lane]=$!
     done
-    "$1"
-    for lane in "${@:2}"; do
-        wait "${jobs[$lane]}"
+}
+
+# finish_lanes FUNCTION...: waits for each, and prints its output.
+finish_lanes() {
+    local lane
+    for lane; do
+        wait "${lanes[$lane]}"
         cat "$work/$lane"
     done
 }
@@ -163,19 +182,25 @@ if [ "$level" = core ]; then
     for filter in "${main_job[@]}"; do
         [[ $listed == *"$filter"* ]] || { printf 'ci/tests.sh: no test matches %s\n' "$filter" >&2 && exit 1; }
     done
-    run_side_by_side test_units test_main_job
+    start_lanes test_main_job
+    test_units
+    finish_lanes test_main_job
 else
+    start_lanes provide_programs check_sources
     time cargo clippy --workspace --all-targets --locked -- -D warnings
     build --workspace "${core_crates[@]/#/--exclude=}"
     for name in apiserver processes shoal_tier; do
         find_program "$name" >/dev/null
     done
     step "what must not compile" test_gates
-    step programs provide_programs
-    run_side_by_side test_others test_clusters simulate check_deployment
-    step installation deploy/packages/check.sh "$work/packages"
+    finish_lanes provide_programs
+    start_lanes test_clusters simulate
+    test_others
+    check_packages
+    finish_lanes test_clusters
     # Kubelets would starve beside the other clusters, and disturb them.
     step "Helm guides" deploy/checks/guides.sh
+    finish_lanes simulate check_sources
 fi
 
 printf '\n' && cat "$work/steps" "$work/skipped" "$work/failures"
