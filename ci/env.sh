@@ -4,12 +4,6 @@
 shoal_cache=${XDG_CACHE_HOME:-$HOME/.cache}/shoal
 rocksdb_version=$(sed -n '/^name = "librocksdb-sys"$/{n;s/.*+\(.*\)"/\1/p;}' Cargo.lock)
 
-# RocksDB is half an hour of C++ on two cores: keep its objects outside the checkout.
-if command -v ccache >/dev/null 2>&1; then
-    export CC="${CC:-ccache gcc}" CXX="${CXX:-ccache g++}"
-    export CCACHE_DIR="${CCACHE_DIR:-$shoal_cache/ccache}"
-fi
-
 # jemalloc's makefile asks for full debug information, which takes long to write.
 export CFLAGS="${CFLAGS:--g0}"
 
@@ -33,4 +27,9 @@ fi
 if [ -z "${ROCKSDB_COMPILE:-}" ] && [ -e "$rocksdb_folder/librocksdb.so" ]; then
     export ROCKSDB_LIB_DIR="$rocksdb_folder"
     export LD_LIBRARY_PATH="$ROCKSDB_LIB_DIR${LD_LIBRARY_PATH:+:$LD_LIBRARY_PATH}"
+elif command -v ccache >/dev/null 2>&1; then
+    # This keeps RocksDB's objects outside the checkout. Other builds gain little from it, and Cargo
+    # would repeat them on the day that ccache is installed, because the compiler's name changes.
+    export CC="${CC:-ccache gcc}" CXX="${CXX:-ccache g++}"
+    export CCACHE_DIR="${CCACHE_DIR:-$shoal_cache/ccache}"
 fi
