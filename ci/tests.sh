@@ -27,9 +27,7 @@ main_job=(
 simulation=supernode::sim:: long=_at_length
 
 work=$(mktemp -d)
-declare -A lanes=()
-# After a failed build, the lanes would otherwise outlive their folder.
-trap 'wait; rm -rf "$work"' EXIT
+trap 'rm -rf "$work"' EXIT
 touch "$work/failures" "$work/results"
 # Every step reports its end here at once, so that a run which is cut off shows where its time went.
 exec 3>&2
@@ -156,6 +154,9 @@ test_main_job() {
 test_units() {
     programs '(?!processes$)[\w-]+' --test-threads 4 --skip "$simulation" --skip "$long"
 }
+
+# The process of each lane, by the name of its function.
+declare -A lanes=()
 
 # start_lanes FUNCTION...: runs each in the background.
 start_lanes() {
