@@ -25,8 +25,9 @@ pub const LANE: &[u8] = b"shoal-lane/1";
 pub const OBJECT_LANE: &[u8] = b"shoal-objects/1";
 /// Size of the read buffer in bytes; rustls alone reads at most 4 KiB at a time.
 const READ_BYTES: usize = 128 * 1024;
-/// Most encrypted bytes that wait to be written to the socket.
-const ENCRYPTED_BYTES_MAX: usize = 256 * 1024;
+/// Most encrypted bytes that wait to be written to the socket. A small chunk and its header then take
+/// one system call.
+const ENCRYPTED_BYTES_MAX: usize = 260 * 1024;
 /// Idle time before a keep-alive probe, and between two probes, in seconds.
 const KEEP_ALIVE_IDLE_S: u64 = 5;
 
