@@ -230,14 +230,20 @@ impl BodyFile {
 
     /// Reads exactly `length` bytes from `offset`.
     pub(super) fn read_at(&self, length: usize, offset: u64) -> Result<Bytes, Fault> {
-        let mut buffer = ChunkBuffer::with_capacity(length);
-        let read = Bodies::options().open(self.bodies.path(self.id)).and_then(|file| {
+        let read = self.open_reader().and_then(|read| read(length, offset));
+        read.map_err(|error| StoreError::read_fault(&self.bodies.path(self.id), error))
+    }
+
+    /// Returns a function like [`BodyFile::read_at`], which keeps the file open.
+    pub(super) fn open_reader(&self) -> io::Result<impl Fn(usize, u64) -> io::Result<Bytes>> {
+        let file = Bodies::options().open(self.bodies.path(self.id))?;
+        Ok(move |length, offset| {
             #[cfg(test)]
             self.bodies.faults.inject(self.id, super::tests::FileOperation::Read)?;
-            read_exactly(&file, &mut buffer, length, offset)
-        });
-        read.map_err(|error| StoreError::read_fault(&self.bodies.path(self.id), error))?;
-        Ok(self.bodies.buffers.count(buffer))
+            let mut buffer = ChunkBuffer::with_capacity(length);
+            read_exactly(&file, &mut buffer, length, offset)?;
+            Ok(self.bodies.buffers.count(buffer))
+        })
     }
 
     /// Drops the file from the page cache, so that the next reads reach the disk. They also report

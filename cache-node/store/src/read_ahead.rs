@@ -50,19 +50,24 @@ impl StoredObject {
         let object = Arc::clone(self);
         let read = move || {
             let _promised = promised;
-            let read_one = |index| Some((index, object.read_intact(index, caches)?));
-            indexes.into_iter().map_while(read_one).collect::<BTreeMap<_, _>>()
+            object.read_intact(indexes, caches)
         };
         tasks::start_blocking("store-read", read).map(Result::unwrap_or_default).boxed()
     }
 
-    fn read_intact(&self, index: u32, caches: bool) -> Option<Bytes> {
-        let hash = self.manifest().hash(index)?;
-        let length = self.manifest().chunk_length(index);
-        if caches {
-            self.body.read(index, self.offset(index), length, hash).ok()
-        } else {
-            self.body.read_uncached(self.offset(index), length, hash).ok()
-        }
+    /// Reads chunks of a body that has its own file, up to the first failure. Blocks.
+    fn read_intact(&self, indexes: Vec<u32>, caches: bool) -> BTreeMap<u32, Bytes> {
+        let disk = &self.shared.disk;
+        let Ok(read) = self.body.file.open_reader() else { return BTreeMap::new() };
+        let read_one = |index| {
+            let hash = self.manifest().hash(index)?;
+            let chunk = read(self.manifest().chunk_length(index) as usize, self.offset(index));
+            let chunk = chunk.ok().filter(|chunk| disk.checksums.verify(chunk, hash))?;
+            if caches {
+                disk.memory.put_chunk(self.body.id(), index, chunk.clone());
+            }
+            Some((index, chunk))
+        };
+        indexes.into_iter().map_while(read_one).collect()
     }
 }
