@@ -1,11 +1,16 @@
 //! Checks a valid configuration against this machine's disk and memory. It only warns, since disks
 //! and memory can grow.
 
+use std::fs::File;
+use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use shoal_proto::units::format_size;
 
 use super::{Config, memory};
+
+/// Room for the usual text of one of the kernel's files, in bytes.
+const TEXT_BYTES: usize = 4_096;
 
 /// Warnings about `config` on this machine.
 pub(super) fn warnings(config: &Config) -> Vec<String> {
@@ -114,9 +119,12 @@ impl UsageFiles {
     }
 }
 
-/// A file's text; empty if it is missing.
+/// A file's text; empty if it is missing. The kernel's files report no length, and would be read in
+/// many small steps without room in the buffer.
 fn read_text(file: &Path) -> String {
-    std::fs::read_to_string(file).unwrap_or_default()
+    let mut text = String::with_capacity(TEXT_BYTES);
+    let read = File::open(file).and_then(|mut file| file.read_to_string(&mut text));
+    if read.is_ok() { text } else { String::new() }
 }
 
 /// PURE. The number after `start` in the first line that begins with it.
