@@ -40,7 +40,14 @@ fn cached_read_declines_objects_that_may_have_partial_holders() {
     let index = open(dir.path());
     let Command::PutHead(small) = head(2, 9, 0, 5) else { panic!("not a head") };
     let large = v1::IndexHead { length: 300_000, chunk_count: 2, ..small };
-    run(&index, &[at(1, [join(5), Command::PutHead(large)])]);
-    assert!(index.head(&key(2)).unwrap().is_some());
+    run(&index, &[at(1, [join(5), Command::PutHead(large), head(3, 8, 0, 5)])]);
+    assert_eq!(index.read_cached(&key(2)), Some(read_blocking(&index, 2, 9)));
+    run(&index, &[at(2, [join(6), has_some(6, 8, vec![1])])]);
+    assert_eq!(index.read_cached(&key(2)), Some(read_blocking(&index, 2, 9)), "another object");
+    run(&index, &[at(3, [has_some(6, 9, vec![1])])]);
     assert_eq!(index.read_cached(&key(2)), None);
+    let db = index.db();
+    db.flush_cf(storage::family(&db, tables::PARTIAL).unwrap()).unwrap();
+    assert_eq!(index.read_cached(&key(2)), None, "the partial holder is only on disk");
+    assert_eq!(read_blocking(&index, 2, 9).holders.len(), 2);
 }
