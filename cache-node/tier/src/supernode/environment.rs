@@ -15,7 +15,7 @@ use super::changes::{self, EncodedChange};
 use super::index::Index;
 use super::ledger::{FenceAckState, SessionLedger};
 use super::purge::{Absences, UnfencedWrites};
-use super::raft::TierState;
+use super::raft::{ReadUrgency, TierState};
 use super::timing::Timing;
 use super::view;
 use crate::fences::FenceRule;
@@ -108,10 +108,22 @@ pub(super) trait SuperNodeEnv: Home {
     ///
     /// # Errors
     /// `Retry` when no quorum answers in time.
-    fn read_barrier(&self, deadline_ms: u64) -> impl Future<Output = Result<(), RpcError>> + Send;
+    fn read_barrier(&self, deadline_ms: u64) -> impl Future<Output = Result<(), RpcError>> + Send {
+        self.read_barrier_with(ReadUrgency::Immediate, deadline_ms)
+    }
+
+    /// Like [`SuperNodeEnv::read_barrier`], with a choice of the message that confirms the read.
+    fn read_barrier_with(
+        &self,
+        urgency: ReadUrgency,
+        deadline_ms: u64,
+    ) -> impl Future<Output = Result<(), RpcError>> + Send;
 
     /// Records that everything committed up to this time has been applied here.
     fn mark_in_touch(&self, at_ms: u64);
+
+    /// The last time that was recorded so.
+    fn in_touch_at_ms(&self) -> Option<u64>;
 
     /// Whether this super-node is up to date: it has applied everything that was committed until
     /// very recently.

@@ -29,7 +29,7 @@ use super::index::Index;
 use super::ledger::SessionLedger;
 use super::lookup;
 use super::purge::{Absences, UnfencedWrites};
-use super::raft::{Raft, TierState};
+use super::raft::{Raft, ReadUrgency, TierState};
 use super::regions::RegionState;
 use super::selector::SelectorStatus;
 use super::session::Sessions;
@@ -368,13 +368,21 @@ impl SuperNodeEnv for SuperNode {
         self.raft.wait_applied(position, ms(deadline_ms)).await
     }
 
-    async fn read_barrier(&self, deadline_ms: u64) -> Result<(), RpcError> {
-        self.raft.read_barrier(ms(deadline_ms)).await?;
+    async fn read_barrier_with(
+        &self,
+        urgency: ReadUrgency,
+        deadline_ms: u64,
+    ) -> Result<(), RpcError> {
+        self.raft.read_barrier_with(urgency, ms(deadline_ms)).await?;
         self.check_not_leaving()
     }
 
     fn mark_in_touch(&self, at_ms: u64) {
         self.in_touch_at.send_replace(Some(at_ms));
+    }
+
+    fn in_touch_at_ms(&self) -> Option<u64> {
+        *self.in_touch_at.borrow()
     }
 
     fn in_touch(&self) -> bool {

@@ -36,7 +36,8 @@ pub(super) async fn run(node: Arc<SuperNode>) {
 /// know it.
 pub(super) async fn renew(env: &impl SuperNodeEnv) -> Result<(), RpcError> {
     let started_ms = env.now_ms();
-    env.read_barrier(RPC_DEADLINE_MS).await?;
+    let age_ms = env.in_touch_at_ms().map(|at_ms| started_ms.saturating_sub(at_ms));
+    env.read_barrier_with(env.timing().choose_check_urgency(age_ms), RPC_DEADLINE_MS).await?;
     if is_registered(env) {
         env.mark_in_touch(started_ms);
         return Ok(());

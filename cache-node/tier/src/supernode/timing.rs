@@ -3,6 +3,8 @@
 
 use shoal_proto::limits::{FILL_LEASE_MS, HEARTBEAT_MS, SESSION_LEASE_MS};
 
+use super::raft::{self, ReadUrgency};
+
 /// Up to this many sessions per super-node use the shortest heartbeat interval.
 const QUICK_SESSIONS: usize = 300;
 
@@ -50,6 +52,16 @@ impl Timing {
         self.in_touch_ms() / 4
     }
 
+    /// How urgent such a check is, `age_ms` after the start of the last successful one. It waits for
+    /// a regular heartbeat of Raft only if it may then still take twice that long.
+    pub(super) fn choose_check_urgency(&self, age_ms: Option<u64>) -> ReadUrgency {
+        if age_ms.is_some_and(|age_ms| 3 * age_ms + raft::HEARTBEAT_MS <= self.in_touch_ms()) {
+            ReadUrgency::Routine
+        } else {
+            ReadUrgency::Immediate
+        }
+    }
+
     /// How long a member may take to acknowledge a fence. After this, its lease is not renewed.
     pub(super) fn fence_ack_ms(&self) -> u64 {
         self.lease_ms() / 6
@@ -92,6 +104,11 @@ impl Timing {
 
     /// Interval between comparisons with the other super-nodes' indexes.
     pub(super) fn agree_every_ms(&self) -> u64 {
+        self.lease_ms() / 2
+    }
+
+    /// Interval between checks that the witnesses have confirmed the last fence.
+    pub(super) fn confirm_check_ms(&self) -> u64 {
         self.lease_ms() / 6
     }
 
@@ -114,6 +131,18 @@ impl Timing {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_check_with_time_to_spare_waits_for_a_regular_heartbeat() {
+        let timing = Timing::default();
+        let usual_ms = Some(timing.in_touch_check_ms());
+        assert_eq!(timing.choose_check_urgency(usual_ms), ReadUrgency::Routine);
+        for age_ms in [None, Some(2 * timing.in_touch_check_ms())] {
+            assert_eq!(timing.choose_check_urgency(age_ms), ReadUrgency::Immediate);
+        }
+        let short = Timing { session_lease_ms: 1_200, ..timing };
+        assert_eq!(short.choose_check_urgency(Some(100)), ReadUrgency::Immediate);
+    }
 
     #[test]
     fn many_sessions_have_fewer_heartbeats() {

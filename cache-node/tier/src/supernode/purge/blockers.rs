@@ -15,7 +15,7 @@ use crate::ms;
 pub(in super::super) async fn watch_confirmations(node: Arc<SuperNode>) {
     let mut confirmed_position = 0;
     loop {
-        tasks::next_tick(ms(node.timing.agree_every_ms())).await;
+        tasks::next_tick(ms(node.timing.confirm_check_ms())).await;
         let position = node.index.fence_position();
         let mut stalled = Vec::new();
         if position > confirmed_position && node.in_touch() && node.find_down_blockers().is_empty()

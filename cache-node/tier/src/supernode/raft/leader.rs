@@ -15,7 +15,7 @@ use shoal_proto::{ErrorKind, NodeId, RpcError};
 use tokio::sync::watch;
 use tonic::{Response, Status};
 
-use super::pacemaker::require_quorum;
+use super::pacemaker::ReadUrgency;
 use super::wire::{EntryCommands, Types};
 use super::{Raft, RaftClient, TierState, closed};
 use crate::{as_ms, ms};
@@ -50,8 +50,18 @@ impl Raft {
     /// # Errors
     /// `Retry` when no quorum answered within `deadline`.
     pub async fn read_barrier(&self, deadline: Duration) -> Result<u64, RpcError> {
+        self.read_barrier_with(ReadUrgency::Immediate, deadline).await
+    }
+
+    /// Like [`Raft::read_barrier`], with a choice of the message that confirms the read.
+    pub(in crate::supernode) async fn read_barrier_with(
+        &self,
+        urgency: ReadUrgency,
+        deadline: Duration,
+    ) -> Result<u64, RpcError> {
         let started = clock::monotonic();
-        let request = v1::ReadPositionRequest { node_id: self.me.0 };
+        let is_routine = urgency == ReadUrgency::Routine;
+        let request = v1::ReadPositionRequest { node_id: self.me.0, is_routine };
         let read =
             self.run_at_leader(deadline, request, Self::read_position, RaftClient::read_position);
         let position = read.await?.position;
@@ -75,11 +85,13 @@ impl Raft {
     /// leader.
     pub(super) async fn read_position(
         &self,
-        _: v1::ReadPositionRequest,
+        request: v1::ReadPositionRequest,
     ) -> Result<v1::ReadPositionReply, RpcError> {
         use LinearizableReadError::ForwardToLeader;
         self.expect_running()?;
-        match self.core.get_read_log_id(require_quorum()).await {
+        let urgency =
+            if request.is_routine { ReadUrgency::Routine } else { ReadUrgency::Immediate };
+        match self.core.get_read_log_id(urgency.require_quorum()).await {
             Ok((position, _)) => Ok(v1::ReadPositionReply { position: position.index() }),
             Err(RaftError::APIError(ForwardToLeader(to))) => Err(self.redirect(to.leader_id)),
             Err(RaftError::APIError(_)) => {

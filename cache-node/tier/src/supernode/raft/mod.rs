@@ -95,6 +95,8 @@ pub use self::error::RaftError;
 pub use self::generation::{StopReason, is_replaced};
 pub use self::leader::Proposed;
 pub use self::pace::DiskHealth;
+pub(super) use self::pace::HEARTBEAT_MS;
+pub(super) use self::pacemaker::ReadUrgency;
 pub use self::plan::{CAUGHT_UP_ENTRIES, MembershipVersion, RequestedChange};
 pub(super) use self::service::NOT_RUNNING;
 pub use self::service::RaftService;

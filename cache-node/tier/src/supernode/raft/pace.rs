@@ -15,8 +15,10 @@ use shoal_proto::limits::RPC_DEADLINE_MS;
 
 use super::wire::{LogId, Vote};
 
-/// Interval between a leader's heartbeats, in milliseconds.
-pub(super) const HEARTBEAT_MS: u64 = 200;
+/// The longest interval between a leader's messages to a follower, in milliseconds.
+pub(in crate::supernode) const HEARTBEAT_MS: u64 = 200;
+/// The shortest interval between checks of the timers, in milliseconds.
+pub(super) const TICK_MS: u64 = 40;
 /// How long a leader's message keeps a follower from voting, in milliseconds.
 const LEADER_LEASE_MS: u64 = 600;
 /// The lease of a vote that has not produced a leader yet, in milliseconds.
@@ -40,6 +42,15 @@ const PREFER_LONGEST_MS: u64 = 10_000;
 pub(super) const HUNG_MS: u64 = 4_000;
 /// How long a measurement applies, in milliseconds.
 const MEASURED_FOR_MS: u64 = 10_000;
+
+/// How long a leader may postpone its heartbeat; `None` if it is due. `confirmed_ages_ms` has the age of
+/// the newest message that each follower has confirmed. Any message serves as a heartbeat.
+pub(super) fn postpone_heartbeat_ms(
+    confirmed_ages_ms: impl Iterator<Item = Option<u64>>,
+) -> Option<u64> {
+    let oldest_ms = confirmed_ages_ms.map(|age_ms| age_ms.unwrap_or(u64::MAX)).max()?;
+    HEARTBEAT_MS.checked_sub(oldest_ms).filter(|left_ms| *left_ms >= TICK_MS)
+}
 
 /// A measured duration. A longer sample replaces the estimate; a shorter sample is averaged with it.
 #[derive(Clone, Copy, Debug, Default)]
@@ -173,6 +184,12 @@ impl Pace {
         self.contact_ms.map_or(0, |at| now_ms.saturating_sub(at))
     }
 
+    /// The pause before a follower's next check of its timers. None expires before a heartbeat is late.
+    pub(super) fn check_pause_ms(&self, now_ms: u64) -> u64 {
+        let due_ms = self.contact_ms.filter(|_| self.has_leader()).map(|at| at + HEARTBEAT_MS);
+        due_ms.map_or(0, |due_ms| due_ms.saturating_sub(now_ms)) + TICK_MS
+    }
+
     pub(super) fn record_committed(&mut self, committed: Option<LogId>) {
         self.committed = self.committed.max(committed);
     }
@@ -261,6 +278,25 @@ mod tests {
         pace.round_trip.record(5_000, 4_700);
         assert!(!pace.is_election_due(10_549, 0) && pace.is_election_due(10_550, 0));
         assert_eq!(pace.margin_ms(5_000 + MEASURED_FOR_MS), 0);
+    }
+
+    #[test]
+    fn a_heartbeat_waits_only_while_all_followers_have_confirmed_recent_messages() {
+        let postpone = |ages_ms: &[Option<u64>]| postpone_heartbeat_ms(ages_ms.iter().copied());
+        assert_eq!(postpone(&[Some(10), Some(50)]), Some(150));
+        for due in [&[Some(10), Some(161)][..], &[Some(10), Some(900)], &[Some(10), None], &[]] {
+            assert_eq!(postpone(due), None, "{due:?}");
+        }
+    }
+
+    #[test]
+    fn a_follower_checks_its_timers_often_only_without_a_punctual_leader() {
+        let mut pace = Pace::default();
+        assert_eq!(pace.check_pause_ms(5_000), TICK_MS);
+        pace.record_vote(5_000, Vote::new(1, 2));
+        assert_eq!(pace.check_pause_ms(5_000), TICK_MS, "an election is running");
+        pace.record_vote(5_000, Vote::new_committed(1, 2));
+        assert_eq!([5_000, 5_150, 5_900].map(|now_ms| pace.check_pause_ms(now_ms)), [240, 90, 40]);
     }
 
     #[test]

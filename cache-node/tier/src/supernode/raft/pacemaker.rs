@@ -22,12 +22,10 @@ use shoal_base::clock;
 use shoal_proto::RpcError;
 
 use super::closed;
-use super::pace::{HEARTBEAT_MS, Pace};
+use super::pace::{HEARTBEAT_MS, Pace, TICK_MS, postpone_heartbeat_ms};
 use super::wire::{Vote, WireConfig, find_last_appended};
 use crate::{as_ms, ms};
 
-/// Interval between checks of a follower's timers, in milliseconds.
-const TICK_MS: u64 = 40;
 /// How long a heartbeat waits for the sync of later entries, in milliseconds.
 const HEARTBEAT_SYNC_WAIT_MS: u64 = 10;
 /// How long a leader waits for a quorum to confirm a read, in milliseconds.
@@ -79,9 +77,21 @@ impl SharedPace {
     }
 }
 
-/// Makes a read wait for a new confirmation by a quorum (ReadIndex).
-pub(super) fn require_quorum() -> LinearizerOption {
-    LinearizerOption::new(Some(ms(0)), true).with_wait_timeout(ms(QUORUM_WAIT_MS))
+/// Which of the leader's messages confirms a linearizable read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::supernode) enum ReadUrgency {
+    /// A heartbeat of its own.
+    Immediate,
+    /// The next entry or regular heartbeat, which costs no further call.
+    Routine,
+}
+
+impl ReadUrgency {
+    /// Makes a read wait for a new confirmation by a quorum (ReadIndex).
+    pub(super) fn require_quorum(self) -> LinearizerOption {
+        let option = LinearizerOption::new(Some(ms(0)), self == Self::Immediate);
+        option.with_wait_timeout(ms(QUORUM_WAIT_MS))
+    }
 }
 
 /// Drives the consensus library's core with the timers of [`Pace`].
@@ -112,19 +122,29 @@ impl<C: WireConfig, M: RaftStateMachine<C>> Pacemaker<C, M> {
             let (vote, state, is_alone) = self.observe();
             let is_due = self.pace.with(|pace, now_ms| pace.is_election_due(now_ms, random));
             let (result, pause_ms) = if state == ServerState::Leader {
-                (self.core.trigger().heartbeat().await.map_err(closed), HEARTBEAT_MS)
+                match self.postpone_heartbeat_ms() {
+                    Some(pause_ms) => (Ok(()), pause_ms),
+                    None => (self.core.trigger().heartbeat().await.map_err(closed), HEARTBEAT_MS),
+                }
             } else if is_due || is_first && is_alone && state == ServerState::Follower {
                 random = draw();
                 is_first = false;
                 (self.campaign(vote).await, TICK_MS)
             } else {
-                (Ok(()), TICK_MS)
+                (Ok(()), self.pace.with(|pace, now_ms| pace.check_pause_ms(now_ms)))
             };
             if result.is_err() {
                 return;
             }
             C::sleep(ms(pause_ms)).await;
         }
+    }
+
+    fn postpone_heartbeat_ms(&self) -> Option<u64> {
+        let source = self.core.metrics();
+        let metrics = source.borrow_watched();
+        let followers = metrics.heartbeat.iter().flatten().filter(|(id, _)| **id != metrics.id);
+        postpone_heartbeat_ms(followers.map(|(_, sent)| sent.map(|at| as_ms(at.elapsed()))))
     }
 
     /// Updates the pace from the core. Returns its vote and state, and whether there is one voter.

@@ -160,7 +160,7 @@ async fn callers_with_the_wrong_identity_are_refused() {
     let cluster = RaftTestCluster::new(Compaction::default());
     let one = cluster.start("one", 1, cluster.directory(), true).await;
     let position = propose(&one, 1).await;
-    let request = v1::ReadPositionRequest { node_id: 1 };
+    let request = v1::ReadPositionRequest { node_id: 1, is_routine: true };
 
     // A call with the member's own certificate succeeds.
     let mut member_client = cluster.client(&one, "one");
@@ -173,7 +173,8 @@ async fn callers_with_the_wrong_identity_are_refused() {
     // tier.
     let mut other = cluster.client(&one, "other");
     for node_id in [1, 2] {
-        let refused = other.read_position(v1::ReadPositionRequest { node_id }).await.unwrap_err();
+        let refused =
+            other.read_position(v1::ReadPositionRequest { node_id, ..request }).await.unwrap_err();
         assert_eq!(refused.code(), tonic::Code::PermissionDenied, "{refused:?}");
         let vote = Some(v1::Vote { term: 99, node_id, committed: true });
         let append = v1::AppendRequest { vote, ..Default::default() };

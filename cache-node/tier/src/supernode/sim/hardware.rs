@@ -4,6 +4,7 @@
 use shoal_proto::limits::WRITE_DEADLINE_MS;
 use shoal_proto::wire::v1::{self, command::Command};
 
+use super::super::raft::ReadUrgency;
 use super::super::raft::simulated::{sleep_ms, within_ms};
 use super::faults::SimFaultInjector;
 
@@ -61,7 +62,7 @@ impl SimFaultInjector {
         let attempt = async || {
             let node = self.world.super_node(self.leader().filter(|id| *id != former)?)?;
             node.submit(Command::Clear(v1::Clear::default())).await?;
-            node.read_position(WRITE_DEADLINE_MS).await?;
+            node.read_position(ReadUrgency::Immediate, WRITE_DEADLINE_MS).await?;
             let heard = node.raft.answered_heartbeats();
             self.super_ids()
                 .iter()

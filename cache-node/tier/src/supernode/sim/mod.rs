@@ -16,6 +16,7 @@
 //! | `tiers` | the loss and replacement of a whole tier; a founder with an empty disk |
 //! | `hardware` | slow and hung disks, long links, and the check that the tier works meanwhile |
 //! | `silence` | a super-node that is silent for long, and the check that it delays nothing |
+//! | `idle` | a tier without clients, and the check that it needs few messages |
 //! | `restores` | disks that are restored from a snapshot |
 //! | `clocks` | wrong clocks, and the check that they extend no lifetime |
 //! | `clones` | a node that is cloned with its disk |
@@ -46,6 +47,7 @@ mod filling;
 mod fills;
 mod hardware;
 mod history;
+mod idle;
 mod linear;
 mod many;
 mod net;

@@ -16,10 +16,10 @@ use super::super::environment::SuperNodeEnv;
 use super::super::index::Index;
 use super::super::ledger::SessionLedger;
 use super::super::purge::{Absences, UnfencedWrites};
-use super::super::raft::Proposed;
 use super::super::raft::simulated::{
     RaftFacts, SimProcess, SimRaft, SimRaftError, SimRaftSetup, now_us, sleep_ms, within_ms,
 };
+use super::super::raft::{Proposed, ReadUrgency};
 use super::super::sweep::SilentSuperNodes;
 use super::super::{reaper, registration};
 use super::planted::PlantedBug;
@@ -202,8 +202,9 @@ impl SimSuperNode {
     }
 
     /// Returns the position that a linearizable read must have applied.
-    pub(super) async fn read_position(&self, ms: u64) -> Option<u64> {
-        self.at_leader(ms, |raft: SimRaft| async move { raft.read_position().await }).await
+    pub(super) async fn read_position(&self, urgency: ReadUrgency, ms: u64) -> Option<u64> {
+        self.at_leader(ms, move |raft: SimRaft| async move { raft.read_position(urgency).await })
+            .await
     }
 
     /// Regularly confirms contact with the leader, and renews this super-node's own membership.

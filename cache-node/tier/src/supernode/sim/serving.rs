@@ -19,8 +19,8 @@ use super::super::environment::SuperNodeEnv;
 use super::super::index::{Holding, Index};
 use super::super::ledger::{FenceAckState, NewSession, SessionLedger};
 use super::super::purge::{self, Absences, UnfencedWrites};
-use super::super::raft::TierState;
 use super::super::raft::simulated::{RaftFacts, sleep_ms, within_ms};
+use super::super::raft::{ReadUrgency, TierState};
 use super::super::session_sender::{Outbox, SessionSender, is_assigned, register_session};
 use super::super::timing::Timing;
 use super::super::{clones, lookup, registration};
@@ -379,14 +379,22 @@ impl SuperNodeEnv for SimSuperNode {
         applied.then_some(()).ok_or_else(|| retry("not applied in time"))
     }
 
-    async fn read_barrier(&self, deadline_ms: u64) -> Result<(), RpcError> {
-        let position = self.read_position(deadline_ms).await;
+    async fn read_barrier_with(
+        &self,
+        urgency: ReadUrgency,
+        deadline_ms: u64,
+    ) -> Result<(), RpcError> {
+        let position = self.read_position(urgency, deadline_ms).await;
         let position = position.ok_or_else(|| retry("no leader"))?;
         self.wait_applied(position, deadline_ms).await
     }
 
     fn mark_in_touch(&self, at_ms: u64) {
         *self.touched_ms.lock() = Some(at_ms);
+    }
+
+    fn in_touch_at_ms(&self) -> Option<u64> {
+        *self.touched_ms.lock()
     }
 
     fn in_touch(&self) -> bool {

@@ -33,7 +33,7 @@ use shoal_proto::wire::v1;
 
 use super::Compaction;
 use super::leader::Proposed;
-use super::pacemaker::{Pacemaker, SharedPace, require_quorum};
+use super::pacemaker::{Pacemaker, ReadUrgency, SharedPace};
 use super::wire::EntryCommands;
 use crate::supernode::index::Index;
 use crate::supernode::sim::planted::PlantedBug;
@@ -238,8 +238,11 @@ impl SimRaft {
     }
 
     /// The position that a linearizable read must have applied, if this super-node is the leader.
-    pub(in crate::supernode) async fn read_position(&self) -> Result<u64, SimRaftError> {
-        match self.core.get_read_log_id(require_quorum()).await {
+    pub(in crate::supernode) async fn read_position(
+        &self,
+        urgency: ReadUrgency,
+    ) -> Result<u64, SimRaftError> {
+        match self.core.get_read_log_id(urgency.require_quorum()).await {
             Ok((position, _)) => Ok(position.index()),
             Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(to))) => {
                 Err(SimRaftError::NotLeader(to.leader_id))

@@ -144,7 +144,10 @@ async fn every_change_is_made_under_load_and_nothing_is_lost() {
     };
     assert!(refused.kind == ErrorKind::Denied && refused.message.contains("never taken back"));
     let mut ghost = cluster.client(&three, "two");
-    let read = ghost.read_position(v1::ReadPositionRequest { node_id: 2 }).await.unwrap_err();
+    let read = ghost
+        .read_position(v1::ReadPositionRequest { node_id: 2, is_routine: false })
+        .await
+        .unwrap_err();
     assert_eq!(read.code(), tonic::Code::PermissionDenied, "{read:?}");
     for node in [one, two, three, four] {
         node.kill().await;
